@@ -14,7 +14,7 @@ use super::queue::{Queue, Queued};
 use crate::self_metrics::{Counter, DurationHistogram};
 use crate::system::mutex::Mutex;
 use crate::web_client::WebClient;
-use crate::web_client::answer::read_whole;
+use crate::web_client::answer::{QUOTED_BYTES, quote, read_beginning};
 
 /// Alerts in one request.
 const BATCH_MAX: usize = 256;
@@ -22,8 +22,6 @@ const BATCH_MAX: usize = 256;
 const BATCH_BYTES: usize = 4 << 20;
 /// The pause after a failure. The queue is sent again, so that a resolved alert is delivered even if the next evaluation is far away.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// How much of a response is read for the log.
-const ANSWER_BYTES_MAX: usize = 4 << 10;
 
 /// An external Alertmanager and its queue.
 #[derive(Default)]
@@ -108,13 +106,13 @@ impl Alertmanager {
         let alerts: Vec<&[u8]> = alerts.iter().map(|queued| &queued.alert[..]).collect();
         let body = [&b"["[..], &alerts.join(&b','), b"]"].concat();
         let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
-        let response = client.post(&self.url, headers, body).await.map_err(Failure::Failed)?;
+        let mut response = client.post(&self.url, headers, body).await.map_err(Failure::Failed)?;
         let status = response.status();
         if status.is_success() {
             return Ok(());
         }
-        let answer = read_whole(response, ANSWER_BYTES_MAX).await.unwrap_or_default();
-        let text = format!("{status}: {}", String::from_utf8_lossy(&answer).trim_end());
+        let answer = read_beginning(&mut response, QUOTED_BYTES).await.unwrap_or_default();
+        let text = format!("{status}: {}", quote(&response, &answer));
         match status.as_u16() {
             // Recoverable: it may be overloaded, or its credentials may be being rotated.
             401 | 403 | 429 | 500.. => Err(Failure::Failed(text)),
@@ -148,15 +146,17 @@ mod tests {
     use hyper::server::conn::http1;
     use hyper::service::service_fn;
     use hyper_util::rt::TokioIo;
+    use scraping::prometheus_config::{HttpConfig, Setting};
     use tokio::net::TcpListener;
 
     use super::*;
 
-    /// Answers like a proxy with nginx's default limit for bodies.
+    /// Answers like a proxy with nginx's default limit for bodies, and repeats the request's headers.
     async fn serve_up_to_a_mebibyte(listener: TcpListener) {
         let answer = async |request: hyper::Request<Incoming>| {
+            let headers = format!("{:?}", request.headers());
             let bytes = request.into_body().collect().await.expect("a body").to_bytes().len();
-            hyper::Response::builder().status(if bytes > 1 << 20 { 413 } else { 200 }).body(String::new())
+            hyper::Response::builder().status(if bytes > 1 << 20 { 413 } else { 200 }).body(headers)
         };
         while let Ok((stream, _)) = listener.accept().await {
             tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service_fn(answer)));
@@ -181,6 +181,18 @@ mod tests {
             () = all_done => {}
         }
         assert_eq!(counts(), (32, 1));
+    }
+
+    #[tokio::test]
+    async fn a_refusal_is_logged_without_the_credentials_that_it_repeats() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let alertmanager = Alertmanager::new(format!("http://{}", listener.local_addr().expect("bound")));
+        tokio::spawn(serve_up_to_a_mebibyte(listener));
+        let config = yaml::parse("authorization: {credentials: s3cret-1}").expect("YAML");
+        let client = WebClient::new(&HttpConfig::read(&config, &Default::default()).expect("an http_config"));
+        let alert = queued(&PostedAlert { generator_url: "x".repeat(2 << 20), ..PostedAlert::default() });
+        let Err(Failure::TooLarge(text)) = alertmanager.post(&client, &[alert]).await else { panic!("no 413") };
+        assert!(text.contains(r#""authorization": "xxxxx""#), "{text}");
     }
 
     #[test]

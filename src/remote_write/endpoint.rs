@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::self_metrics::Counter;
 use crate::system::mutex::Mutex;
 use crate::web_client::WebClient;
-use crate::web_client::answer::read_whole;
+use crate::web_client::answer::{QUOTED_BYTES, quote_without, read_beginning};
 
 /// The limit for concurrent requests of one shard. The samples of a series are sent in order.
 const REQUESTS_MAX: usize = 8;
@@ -33,8 +33,6 @@ const OUT_OF_BOUNDS_KEPT: Duration = Duration::from_secs(60);
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// The limit for `Retry-After`.
 const WAIT_MAX: Duration = Duration::from_secs(600);
-/// How much of a response is read for the log.
-const ANSWER_BYTES_MAX: usize = 4 << 10;
 
 /// One entry of `remote_write`.
 pub struct Endpoint {
@@ -119,7 +117,10 @@ impl Request {
 enum Failure {
     /// Not recoverable.
     Refused {
+        /// For the log.
         answer: String,
+        /// It may repeat secrets.
+        body: Vec<u8>,
         /// Whether only some of the samples may be at fault.
         may_be_partial: bool,
     },
@@ -167,8 +168,8 @@ impl Endpoint {
                     self.sent.add(part.len() as u64);
                     self.newest_ms.fetch_max(part.last().map_or(0, |last| last.time_ms), Ordering::Relaxed);
                 }
-                Err(Failure::Refused { answer, may_be_partial }) => {
-                    let too_old = self.count_too_old(&part, &answer);
+                Err(Failure::Refused { answer, body, may_be_partial }) => {
+                    let too_old = self.count_too_old(&part, body.trim_ascii_end());
                     let mut rest = part.split_off(if may_be_partial && part.len() > 1 { too_old } else { part.len() });
                     self.report_refused(&part, &answer);
                     let later = rest.split_off(rest.len() / 2);
@@ -189,9 +190,9 @@ impl Endpoint {
 
     /// How many leading samples of a rejected request are known to be too old. Without this, an import of old data would cost two requests
     /// per sample and delay new samples.
-    fn count_too_old(&self, refused: &[OutgoingSample], answer: &str) -> usize {
-        let is_out_of_bounds = answer.ends_with(": out of bounds");
-        if !is_out_of_bounds && !answer.ends_with(": too old sample") {
+    fn count_too_old(&self, refused: &[OutgoingSample], body: &[u8]) -> usize {
+        let is_out_of_bounds = body.ends_with(b"out of bounds");
+        if !is_out_of_bounds && !body.ends_with(b"too old sample") {
             return 0;
         }
         let bound_ms = self.newest_ms.load(Ordering::Relaxed) - OUT_OF_BOUNDS_AGE_MS;
@@ -244,21 +245,22 @@ impl Endpoint {
             let (name, value) = header.ok_or_else(invalid)?;
             headers.insert(name, value);
         }
-        let response = self.client.post(&self.config.url.0, headers, body).await.map_err(|error| Failure::Failed(error, None))?;
+        let mut response = self.client.post(&self.config.url.0, headers, body).await.map_err(|error| Failure::Failed(error, None))?;
         let status = response.status();
         if status.is_success() {
             return Ok(());
         }
         let wait = response.headers().get(RETRY_AFTER).and_then(|wait| wait.to_str().ok()?.trim().parse().ok()).map(Duration::from_secs);
         let wait = wait.filter(|wait| !wait.is_zero());
-        let answer = read_whole(response, ANSWER_BYTES_MAX).await.unwrap_or_default();
-        let text = format!("{status}: {}", String::from_utf8_lossy(&answer).trim_end());
+        let body = read_beginning(&mut response, QUOTED_BYTES).await.unwrap_or_default();
+        let configured = Vec::from_iter(self.config.headers.iter().map(|(_, value)| value.as_str()));
+        let text = format!("{status}: {}", quote_without(&response, &body, &configured));
         let may_be_taken_later = status.is_server_error() || status.as_u16() == 429 && self.config.queue_config.retry_on_http_429;
         if may_be_taken_later {
             return Err(Failure::Failed(text, wait));
         }
         // Other statuses, such as 401, 404 or 429, do not depend on the samples, so bisecting would not help.
-        Err(Failure::Refused { answer: text, may_be_partial: matches!(status.as_u16(), 400 | 409 | 413 | 422) })
+        Err(Failure::Refused { answer: text, body, may_be_partial: matches!(status.as_u16(), 400 | 409 | 413 | 422) })
     }
 }
 
@@ -348,6 +350,24 @@ mod tests {
         };
         let entries = [1, 1, 1, 1, 60, 60, 500, 50, 50].map(entry);
         assert_eq!(Vec::from_iter(metadata_requests(&entries, 3, 100).map(<[_]>::len)), [3, 2, 1, 1, 2]);
+    }
+
+    #[tokio::test]
+    async fn a_refusal_is_logged_without_the_secrets_that_it_repeats() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let url = WebUrl(format!("http://{}/", listener.local_addr().expect("an address")));
+        let endpoint = Endpoint::new(
+            "one".to_owned(),
+            RemoteWrite { url, headers: [("x-key".into(), "s3cret-1".into())].into(), ..Default::default() },
+        );
+        let refuse = async {
+            let (mut stream, _) = listener.accept().await.expect("a connection");
+            stream.read_buf(&mut Vec::with_capacity(4096)).await.expect("a request");
+            stream.write_all(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 12\r\n\r\nnot s3cret-1").await.expect("written");
+            stream
+        };
+        let (Err(Failure::Refused { answer, .. }), _) = tokio::join!(endpoint.post(Vec::new()), refuse) else { panic!("not refused") };
+        assert_eq!(answer, "403 Forbidden: not xxxxx");
     }
 
     #[tokio::test]

@@ -173,8 +173,8 @@ pub fn quote(response: &Response, body: &[u8]) -> String {
     quote_without(response, body, &[])
 }
 
-/// Like [`quote`], and also without `more` secrets, which the request had in its body.
-pub(super) fn quote_without(response: &Response, body: &[u8], more: &[&str]) -> String {
+/// Like [`quote`], and also without `more` secrets, which the request had elsewhere.
+pub fn quote_without(response: &Response, body: &[u8], more: &[&str]) -> String {
     unquotable(response, more).quote_beginning(body, QUOTED_BYTES)
 }
 
