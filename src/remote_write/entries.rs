@@ -1,5 +1,6 @@
 //! Reads the stored samples from a shard's log, relabels them, and divides them into rounds of requests.
 
+use std::cell::OnceCell;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, LazyLock};
 
@@ -82,12 +83,14 @@ fn label_bytes(labels: &Labels) -> usize {
 
 impl Relabeling {
     /// The samples of a series that was read from the shard.
-    pub fn samples_of(&self, series: StoredSeries) -> Vec<OutgoingSample> {
-        let Some((labels, _)) = self.apply_to_stored(&series.labels) else { return Vec::new() };
-        let sample = |time_ms, value, histogram| OutgoingSample { labels: labels.clone(), time_ms, value, histogram };
-        let floats = series.timestamps.into_iter().zip(series.values).map(|(time_ms, value)| sample(time_ms, value, None));
-        let histograms = series.histograms.into_iter().filter(|_| self.sends_histograms);
-        floats.chain(histograms.map(|(time_ms, histogram)| sample(time_ms, 0.0, Some(Box::new(histogram))))).collect()
+    pub fn samples_of(&self, series: StoredSeries) -> impl Iterator<Item = OutgoingSample> {
+        let samples = self.apply_to_stored(&series.labels).map(|(labels, _)| {
+            let floats = series.timestamps.into_iter().zip(series.values).map(|(time_ms, value)| (time_ms, value, None));
+            let histograms = series.histograms.into_iter().filter(|_| self.sends_histograms);
+            let all = floats.chain(histograms.map(|(time_ms, histogram)| (time_ms, 0.0, Some(Box::new(histogram)))));
+            all.map(move |(time_ms, value, histogram)| OutgoingSample { labels: labels.clone(), time_ms, value, histogram })
+        });
+        samples.into_iter().flatten()
     }
 
     /// Unchanged labels share their strings with the index, so a long value is in memory once, however many series have it.
@@ -166,7 +169,8 @@ impl EntryReader {
     fn read_batch(&mut self, batch: &[u8], skipped: Option<&Skipped>, next: &mut Position, bytes: &mut usize) -> anyhow::Result<()> {
         let (reader, mut columns) = (BatchReader::parse(batch)?, Columns::default());
         reader.decode_into(&mut columns)?;
-        let defined: Vec<_> = reader.definitions().iter().map(|labels| self.relabeling.apply(storage::labels::iter(labels))).collect();
+        // Only those are relabelled whose samples this read takes.
+        let (definitions, defined) = (reader.definitions(), vec![OnceCell::new(); reader.definitions().len()]);
         let (mut histograms, mut uncached) = (columns.histograms.iter(), HashMap::new());
         for (at, &target) in columns.targets.iter().enumerate() {
             let (time_ms, value, position) = (columns.timestamps[at], columns.values[at], *next);
@@ -178,7 +182,12 @@ impl EntryReader {
             if position < self.read || encoded.is_some() && !self.relabeling.sends_histograms {
                 continue;
             }
-            let outgoing = if at < reader.new_samples() { defined[target as usize].clone() } else { self.outgoing(target, &mut uncached) };
+            let outgoing = if at < reader.new_samples() {
+                let relabel = || self.relabeling.apply(storage::labels::iter(definitions[target as usize]));
+                defined[target as usize].get_or_init(relabel).clone()
+            } else {
+                self.outgoing(target, &mut uncached)
+            };
             if let Some((labels, hash)) = outgoing {
                 let histogram: Option<Box<Histogram>> = encoded.map(|encoded| Histogram::decode(encoded).map(Box::new)).transpose()?;
                 *bytes += size_of::<OutgoingSample>() + histogram.as_deref().map_or(0, Histogram::memory_bytes);

@@ -4,13 +4,14 @@
 //! writing the checkpoint, and releases it when it stops. Another replica takes over if the checkpoint does not change while entries or a
 //! backfill are waiting.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures::future::join_all;
 use raft::{Node, ShardId, group_of};
 use storage::Shard;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -23,7 +24,8 @@ use crate::clock;
 use crate::coordination::ownership::Epoch;
 use crate::coordination::store::StoreError;
 use crate::self_metrics::SelfMetrics;
-use crate::system::blocking::spawn_blocking;
+use crate::system::blocking::{run_in_slot, spawn_blocking};
+use crate::system::memory_limiter;
 
 /// The polling interval for a nearly idle log, or for another node's checkpoint.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -36,6 +38,9 @@ const LEASE_WITHOUT_LOG: Duration = Duration::from_secs(30);
 const LEAD_MS_MAX: i64 = 600_000;
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Limits the reads of the log by all senders: one for each 256 MiB of `memory_limit`. Each holds megabytes of entries, and a decoded batch.
+static READING: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new((memory_limiter::limit() / (256 << 20)).clamp(2, 64)));
 
 /// Sends one shard to one endpoint.
 pub struct Sender {
@@ -230,7 +235,7 @@ impl Sender {
     /// Reads at least one more sample or entry.
     async fn read(&self, mut reader: EntryReader) -> anyhow::Result<EntryReader> {
         let log = self.node.applied_log(self.shard).context("its replica is gone")?;
-        let reading = spawn_blocking(move || {
+        let reading = run_in_slot(&READING, move || {
             let entries = log.entries(reader.position().index)?;
             ensure!(!entries.is_empty(), "its log does not reach back to the checkpoint");
             reader.read(&entries).map(|()| reader)

@@ -41,11 +41,13 @@ impl StoredSamples {
             let last_ms = replica.newest_ms().unwrap_or(i64::MIN).min(range_ms.end - 1);
             for span_ms in (range_ms.start..=last_ms).step_by(SPAN_MS as usize) {
                 let range = (span_ms, span_ms.saturating_add(SPAN_MS).min(range_ms.end) - 1);
-                let mut cursor = loop {
+                let (mut cursor, mut next) = loop {
                     ensure!(!sender.is_closed(), "the sender has stopped");
                     // Reading waits for the store, which may be down for any time.
                     let deadline = QueryDeadline::at(Instant::now() + Duration::from_secs(u32::MAX.into()));
-                    match OrderedCursor::open(&replica, &[Vec::new()], range, &deadline, Arc::clone(&metrics)) {
+                    let opened = OrderedCursor::open(&replica, &[Vec::new()], range, &deadline, Arc::clone(&metrics));
+                    // Only the first series can be refused memory.
+                    match opened.and_then(|mut cursor| cursor.next().map(|first| (cursor, first))) {
                         // After a failure, all earlier spans would be sent again.
                         Err(SourceError::Unavailable(reason)) => tracing::warn!(reason, "remote write: waiting to read older samples"),
                         opened => break opened?,
@@ -53,7 +55,7 @@ impl StoredSamples {
                     std::thread::sleep(MEMORY_PAUSE);
                 };
                 let (mut samples, mut size) = (Vec::new(), RequestSize::default());
-                while let Some(series) = cursor.next()? {
+                while let Some(series) = next {
                     for sample in relabeling.samples_of(series) {
                         size.add(&sample);
                         samples.push(sample);
@@ -62,6 +64,7 @@ impl StoredSamples {
                             sender.blocking_send((span_ms, Request::new(std::mem::take(&mut samples))))?;
                         }
                     }
+                    next = cursor.next()?;
                 }
                 if !samples.is_empty() {
                     sender.blocking_send((span_ms, Request::new(samples)))?;
