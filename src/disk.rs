@@ -106,6 +106,8 @@ async fn open_state(settings: &Settings, files: OpenFiles) -> anyhow::Result<Ope
         free_bytes_min: disk_space::free_bytes_min(settings.storage.space.free_bytes_min, disk_bytes),
         recent_bytes_max: memory_limiter::capped(usual.recent_bytes_max as usize, 8) as u64,
         spill_bytes: memory_limiter::capped(usual.spill_bytes, 16),
+        // Stalled exports can keep dozens of readers.
+        read_ahead_bytes: memory_limiter::capped(usual.read_ahead_bytes, 512),
         has_ha_pairs: !settings.ingest.dedup.interval.is_zero(),
     };
     let job = spawn_blocking(move || classify_open_error(Engine::open(&folder.join("state"), options), &folder, "state"));

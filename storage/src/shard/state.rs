@@ -298,6 +298,7 @@ impl ShardState {
     pub fn fetching<'a>(&'a self, is_cached: bool, next: Option<&'a [SeriesId]>) -> Fetching<'a> {
         Fetching {
             windows: 1,
+            reader_bytes: self.db.options.read_ahead_bytes,
             rocks: &self.db.rocks,
             cache: is_cached.then_some(&self.db.chunk_cache),
             next,

@@ -53,6 +53,8 @@ pub struct EngineOptions {
     /// series are held up to an eighth of it, and stored in parts of 1/1024 of it. Shared timestamps take up to half as much again.
     /// Default 256 MiB.
     pub spill_bytes: usize,
+    /// What each reader that is not a query's reads ahead, as for an export, in bytes. Default 16 MiB.
+    pub read_ahead_bytes: usize,
     /// Exemplars that each shard keeps; 0 for none. Default 16 384.
     pub exemplars_max: usize,
     /// Files of the database kept open. Default 512.
@@ -84,6 +86,7 @@ impl Default for EngineOptions {
             block_cache_bytes: 128 << 20,
             recent_bytes_max: 512 << 20,
             spill_bytes: 256 << 20,
+            read_ahead_bytes: 16 << 20,
             has_ha_pairs: false,
             exemplars_max: 16 << 10,
             open_files_max: 512,

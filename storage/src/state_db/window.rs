@@ -41,9 +41,8 @@ const STEPS_BEFORE_SEEK: usize = 4;
 const SEEK_BYTES: usize = 64 << 10;
 /// Reading ahead ends at this many bytes.
 const WINDOW_BYTES_MAX: usize = 512 << 10;
-/// And at a window's share of this many: a reader has one for each table, and a range can have thousands.
-const READER_BYTES_MAX: usize = 16 << 20;
-/// The same for queries, which are short and share their buffers.
+/// And at a window's share of its reader's memory: a reader has one for each table, and a range can have thousands. This is that of
+/// queries, which are short and share their buffers.
 const CACHED_READER_BYTES_MAX: usize = 64 << 20;
 /// What an entry takes in a buffer beside its value.
 const ENTRY_BYTES: usize = size_of::<(ChunkPosition, usize)>();
@@ -182,12 +181,14 @@ pub(crate) struct Fetching<'a> {
     pub cancellation: &'a Cancellation,
     /// How many windows share the reader's memory.
     pub windows: usize,
+    /// That memory, if there is no cache.
+    pub reader_bytes: usize,
 }
 
 impl Fetching<'_> {
     /// A power of two, so that cached buffers still fit after a seal.
     fn window_bytes_max(&self) -> usize {
-        let total = if self.cache.is_some() { CACHED_READER_BYTES_MAX } else { READER_BYTES_MAX };
+        let total = if self.cache.is_some() { CACHED_READER_BYTES_MAX } else { self.reader_bytes };
         WINDOW_BYTES_MAX.min(total >> self.windows.next_power_of_two().ilog2())
     }
 }
@@ -463,7 +464,7 @@ mod tests {
     }
 
     fn uncached<'a>(rocks: &'a Rocks, metrics: &'a Plain) -> Fetching<'a> {
-        Fetching { rocks, cache: None, next: None, metrics, cancellation: &NEVER, windows: 1 }
+        Fetching { rocks, cache: None, next: None, metrics, cancellation: &NEVER, windows: 1, reader_bytes: 16 << 20 }
     }
 
     fn stored(places: impl IntoIterator<Item = ChunkPosition>, repeats: usize) -> (Rocks, Plain) {
@@ -497,10 +498,10 @@ mod tests {
     #[test]
     fn the_windows_of_a_reader_share_its_memory() {
         let ((rocks, plain), mut window) = (stored((0..250).map(|series| place(series, 0)), 1000), Window::default());
-        let from = Fetching { windows: 1000, ..uncached(&rocks, &plain) };
+        let from = Fetching { windows: 1000, reader_bytes: 2 << 20, ..uncached(&rocks, &plain) };
         for first in BTreeSet::from_iter((0..250).map(|series| place(series, 0))) {
             window.each(from, &plain, (first, first), |_, _| Ok(())).unwrap();
-            assert!(window.buffer.as_ref().unwrap().memory_bytes() * from.windows <= READER_BYTES_MAX);
+            assert!(window.buffer.as_ref().map_or(0, |buffer| buffer.memory_bytes()) * from.windows <= from.reader_bytes);
         }
     }
 
