@@ -210,6 +210,11 @@ impl LabelLookup<'_> {
         self.source.deadline.check("collecting labels")
     }
 
+    /// Whether this node reads all shards itself, so that all names and values belong to its index.
+    pub fn is_local(&self) -> bool {
+        self.source.replicas.are_all_local()
+    }
+
     /// Sorted names of labels.
     pub fn names(&self) -> Result<LabelList<Arc<str>>, SourceError> {
         self.labels(&LabelQuery::Names, usize::MAX)

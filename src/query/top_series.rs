@@ -9,16 +9,17 @@ use model::labels::METRIC_NAME;
 use promql::source::SourceError;
 use raft::Node;
 
+use crate::fairness::Lease;
 use crate::query::admission::Admitted;
 use crate::query::failure::QueryFailure;
 use crate::query::label_queries::{LabelLookup, Scope};
 use crate::query::runner::Runner;
+use crate::query::shards::label_memory::{LABEL_MEMORY, hold_labels};
 
 /// The name of an entry in two parts, which the index shares: ten thousand label values can take 160 MB.
 pub type Name = [Arc<str>; 2];
 
 /// Counts over a scope, each list cut to its largest entries, the largest first.
-#[derive(Debug, Default)]
 pub struct TopSeries {
     pub series: u64,
     pub label_pairs: u64,
@@ -30,6 +31,8 @@ pub struct TopSeries {
     pub series_by_pair: Vec<(Name, u64)>,
     /// Series counts by value of the `focusLabel`.
     pub series_by_focus_value: Vec<(Name, u64)>,
+    /// For the names, if peers may have sent them. Keep it as long as the lists.
+    pub memory: Lease,
 }
 
 /// Totals of the head blocks of this node's replicas.
@@ -57,7 +60,7 @@ impl TopSeries {
     fn count(inquiry: &LabelLookup<'_>, limit: usize, focus: Option<&str>) -> Result<TopSeries, SourceError> {
         let top = || Largest::new(limit);
         let (mut metrics, mut labels, mut bytes, mut pairs, mut focused) = (top(), top(), top(), top(), top());
-        let mut label_pairs = 0;
+        let (mut label_pairs, mut memory) = (0, LABEL_MEMORY.share().lease());
         for name in inquiry.names()?.iter() {
             let values = inquiry.value_counts(name)?;
             let prefix: Arc<str> = format!("{name}=").into();
@@ -73,8 +76,14 @@ impl TopSeries {
                     focused.push(*series, || whole(value));
                 }
             }
+            if !inquiry.is_local() {
+                let held: usize = [&metrics, &labels, &bytes, &pairs, &focused].iter().map(|list| list.bytes).sum();
+                let more = held.saturating_sub(memory.bytes());
+                hold_labels(&mut memory, more)?;
+            }
         }
         Ok(TopSeries {
+            memory,
             series: inquiry.series_count()?,
             label_pairs,
             series_by_metric: metrics.into_list(),
@@ -107,25 +116,27 @@ impl HeadTotals {
 /// Keeps the largest numbers with their names. Ties go to the alphabetically first name.
 struct Largest {
     limit: usize,
+    /// The size of its names.
+    bytes: usize,
     /// A min-heap.
     heap: BinaryHeap<Reverse<(u64, Reverse<Name>)>>,
 }
 
 impl Largest {
     fn new(limit: usize) -> Largest {
-        Largest { limit, heap: BinaryHeap::new() }
+        Largest { limit, bytes: 0, heap: BinaryHeap::new() }
     }
 
     /// `name` is called only if the number can make the list.
     fn push(&mut self, number: u64, name: impl FnOnce() -> Name) {
-        if self.heap.len() >= self.limit {
-            if self.heap.peek().is_none_or(|Reverse((least, _))| number < *least) {
-                return;
-            }
-            self.heap.push(Reverse((number, Reverse(name()))));
-            self.heap.pop();
-        } else {
-            self.heap.push(Reverse((number, Reverse(name()))));
+        if self.heap.len() >= self.limit && self.heap.peek().is_none_or(|Reverse((least, _))| number < *least) {
+            return;
+        }
+        let (name, size) = (name(), |name: &Name| name[0].len() + name[1].len());
+        self.bytes += size(&name);
+        self.heap.push(Reverse((number, Reverse(name))));
+        if self.heap.len() > self.limit {
+            self.bytes -= self.heap.pop().map_or(0, |Reverse((_, Reverse(name)))| size(&name));
         }
     }
 
@@ -144,6 +155,7 @@ mod tests {
         for (number, name) in [(1, "e"), (5, "d"), (2, "c"), (5, "b"), (2, "a"), (0, "f")] {
             largest.push(number, || whole(&name.into()));
         }
+        assert_eq!(largest.bytes, 3);
         assert_eq!(largest.into_list(), [("b", 5), ("d", 5), ("a", 2)].map(|(name, number)| (whole(&name.into()), number)));
         let mut none = Largest::new(0);
         none.push(1, || whole(&"a".into()));

@@ -126,7 +126,6 @@ impl Search {
         let written = answer::respond(delivery, head, move |out| {
             let deadline = QueryDeadline { at: admitted.deadline(), ..out.deadline.clone() };
             let results = self.choose(&found.answer, || deadline.check("searching"))?;
-            drop(found.answer);
             Ok(self.write(out, &results, &found.warnings, field)?)
         });
         Ok(written.await?)

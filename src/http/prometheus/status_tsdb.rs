@@ -58,6 +58,7 @@ pub async fn tsdb(State(app): State<Arc<App>>, read: Read, params: Params) -> Re
     ];
     lists.extend(is_focused.then_some(("seriesCountByFocusLabelValue", top.series_by_focus_value)));
     success(read, ResponseAnnotations::default(), lists.len() * limit, move |out| {
+        let _counted = &top.memory;
         write!(out, r#"{{"headStats":{head_stats}"#)?;
         for (field, entries) in &lists {
             write!(out, r#","{field}":"#)?;

@@ -95,6 +95,7 @@ pub async fn metric_names(State(app): State<Arc<App>>, read: Read, params: Param
     records.truncate(limit);
     let since = app.started_ms / 1000;
     success(read, ResponseAnnotations::default(), records.len(), move |out| {
+        let _counted = &found;
         let record = |(uses, name): &(Use, Arc<str>)| {
             json!({"metricName": &**name, "queryRequestsCount": uses.requests, "lastRequestTimestamp": uses.last_ms / 1000})
         };
