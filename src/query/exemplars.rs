@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::labels::{Label, Labels};
+use model::labels::Label;
 use model::matcher::Matcher;
 use promql::source::SourceError;
 use proto::query as wire;
-use storage::{Exemplar, Metadata, MetricType, Shard};
+use storage::{Exemplar, Metadata, MetricType, SeriesExemplars, Shard};
 
 use crate::config::Consistency;
 use crate::fairness::{FairBudget, Lease};
@@ -31,13 +31,10 @@ pub struct ExemplarScope {
     pub consistency: Consistency,
 }
 
-/// The exemplars of one series, in the order of time.
-pub type SeriesExemplars = (Labels, Vec<Arc<Exemplar>>);
-
 /// Entries sorted by metric, and for each metric the latest first. Their texts are shared with the local replicas.
 pub struct MetadataByMetric {
     entries: Vec<Arc<Metadata>>,
-    /// For the entries that peers have sent.
+    /// Local entries count too, because a writer can replace them meanwhile. Only those of peers count against its own limit.
     memory: ResultMemory,
 }
 
@@ -153,7 +150,9 @@ impl Runner {
         let mut lists = Vec::new();
         let add_shard = move |found: &mut MetadataByMetric, source: &ClusterSource, shard| {
             if let Some(replica) = source.replicas.local(shard) {
-                lists.push(replica.metadata(metric.as_deref()));
+                let entries = replica.metadata(metric.as_deref());
+                hold_labels(&mut found.memory.lease, metadata_bytes(&entries))?;
+                lists.push(entries);
             } else {
                 let entries = remote_metadata(source, metric.as_deref(), shard)?;
                 found.memory.grow(metadata_bytes(&entries))?;
@@ -273,6 +272,8 @@ pub fn metadata_to_wire(entry: Arc<Metadata>) -> wire::MetricMetadata {
 
 #[cfg(test)]
 mod tests {
+    use model::labels::Labels;
+
     use super::*;
 
     #[test]

@@ -12,7 +12,7 @@ use model::histogram::Histogram;
 use model::labels::Labels;
 use raft::RateLimitedLog;
 use scraping::prometheus_config::remote::RemoteWrite;
-use storage::Metadata;
+use storage::Shard;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -217,18 +217,19 @@ impl Endpoint {
         }
     }
 
-    /// Sends metric metadata, in requests of about `bytes_max` at most. It is sent periodically, so a failure is only logged.
-    pub async fn send_metadata(&self, entries: &[Arc<Metadata>], bytes_max: usize) {
+    /// Sends a shard's metadata. It is sent periodically, so a failure is only logged. Each request has about `bytes_max` at most, and
+    /// is read just before: what a slow endpoint holds is not freed when it is replaced.
+    pub async fn send_metadata(&self, replica: &Shard, bytes_max: usize) {
         let most = usize::try_from(self.config.metadata_config.max_samples_per_send).unwrap_or(usize::MAX).max(1);
-        for entries in metadata_requests(entries, most, bytes_max) {
-            let sent = tokio::time::timeout(
-                self.config.remote_timeout,
-                self.post(write_request::encode_metadata(entries.iter().map(Arc::as_ref))),
-            )
-            .await;
-            if !matches!(sent, Ok(Ok(()))) {
-                tracing::debug!(store = self.name, "remote write: failed to send metadata");
+        let mut page = replica.metadata_after(None, most, bytes_max);
+        while let Some(last) = page.last() {
+            for entries in page.chunks(most) {
+                let body = write_request::encode_metadata(entries.iter().map(Arc::as_ref));
+                if !matches!(tokio::time::timeout(self.config.remote_timeout, self.post(body)).await, Ok(Ok(()))) {
+                    tracing::debug!(store = self.name, "remote write: failed to send metadata");
+                }
             }
+            page = replica.metadata_after(Some(&last.metric), most, bytes_max);
         }
     }
 
@@ -284,26 +285,14 @@ fn encode(samples: &[OutgoingSample]) -> Vec<u8> {
     write_request::encode(&all)
 }
 
-/// The entries of each request. One that is larger than `bytes_max` is sent alone.
-fn metadata_requests(entries: &[Arc<Metadata>], entries_max: usize, bytes_max: usize) -> impl Iterator<Item = &[Arc<Metadata>]> {
-    let size = |entry: &Metadata| entry.metric.len() + entry.help.len() + entry.unit.len();
-    let (mut count, mut bytes) = (0, 0);
-    entries.chunk_by(move |last, next| {
-        (count, bytes) = (count + 1, bytes + size(last));
-        let fits = count < entries_max && bytes + size(next) <= bytes_max;
-        if !fits {
-            (count, bytes) = (0, 0);
-        }
-        fits
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
     use std::sync::atomic::AtomicU32;
 
     use scraping::prometheus_config::WebUrl;
+    use storage::batch::{self, BatchBuilder, ConflictPolicy};
+    use storage::{Engine, HashKey, MemoryDisk, Metadata, MetricType};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
@@ -342,16 +331,6 @@ mod tests {
         (address, taken)
     }
 
-    #[test]
-    fn requests_of_metadata_are_limited_by_number_and_bytes() {
-        let entry = |bytes| {
-            let (metric, unit) = Default::default();
-            Arc::new(Metadata { metric, metric_type: storage::MetricType::Gauge, help: "x".repeat(bytes), unit })
-        };
-        let entries = [1, 1, 1, 1, 60, 60, 500, 50, 50].map(entry);
-        assert_eq!(Vec::from_iter(metadata_requests(&entries, 3, 100).map(<[_]>::len)), [3, 2, 1, 1, 2]);
-    }
-
     #[tokio::test]
     async fn a_refusal_is_logged_without_the_secrets_that_it_repeats() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -368,6 +347,27 @@ mod tests {
         };
         let (Err(Failure::Refused { answer, .. }), _) = tokio::join!(endpoint.post(Vec::new()), refuse) else { panic!("not refused") };
         assert_eq!(answer, "403 Forbidden: not xxxxx");
+    }
+
+    #[tokio::test]
+    async fn a_store_that_hangs_keeps_only_the_metadata_of_its_request_in_memory() {
+        let engine = Engine::open_in_memory(&MemoryDisk::new(), Default::default()).expect("an engine");
+        engine.set_hash_key(HashKey([7; 16])).expect("a key");
+        let (shard, mut builder) = (engine.open_shard(0).expect("a shard"), BatchBuilder::new(ConflictPolicy::Reject));
+        for metric in ["a", "b", "c"].map(String::from) {
+            builder.push_metadata(&Metadata { metric, metric_type: MetricType::Gauge, help: "x".repeat(1000), unit: String::new() });
+        }
+        shard.apply(1, &batch::join(&[builder.encode().into()])).expect("applied");
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let url = WebUrl(format!("http://{}/", listener.local_addr().expect("an address")));
+        let endpoint = Endpoint::new("one".to_owned(), RemoteWrite { url, ..Default::default() });
+        let holders = || Vec::from_iter(shard.metadata(None).iter().map(Arc::strong_count));
+        let while_it_hangs = async { (listener.accept().await, holders()).1 };
+        tokio::select! {
+            () = endpoint.send_metadata(&shard, 2000) => panic!("the store has not answered"),
+            // The shard and this test are two.
+            holders = while_it_hangs => assert_eq!(holders, [3, 3, 2]),
+        }
     }
 
     #[tokio::test]

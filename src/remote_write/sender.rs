@@ -367,7 +367,7 @@ fn send_metadata(endpoint: &Arc<Endpoint>, replica: &Arc<Shard>) -> impl Future<
             return;
         }
         loop {
-            endpoint.send_metadata(&replica.metadata(None), request_bytes_max()).await;
+            endpoint.send_metadata(&replica, request_bytes_max()).await;
             sleep(config.send_interval.max(POLL_INTERVAL)).await;
         }
     }

@@ -1,5 +1,12 @@
 //! The types of exemplars and of metric metadata.
 
+use std::sync::Arc;
+
+use model::labels::Labels;
+
+/// The exemplars of one series, in the order of time.
+pub type SeriesExemplars = (Labels, Vec<Arc<Exemplar>>);
+
 /// Characters that names and values of an exemplar's labels may have together, as OpenMetrics says.
 pub const LABEL_CHARS_MAX: usize = 128;
 /// Bytes of a metric's help that are kept.

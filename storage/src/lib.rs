@@ -41,7 +41,7 @@ pub use disk::space::DiskSpace;
 pub use encoding::{bits, decimal, varint};
 pub use engine::{Engine, EngineStats, SnapshotImport};
 pub use error::Error;
-pub use exemplar::{Exemplar, Metadata, MetricType};
+pub use exemplar::{Exemplar, Metadata, MetricType, SeriesExemplars};
 pub use fault::{Result, StorageError};
 pub use head::HeadExtent;
 pub use index::{LabelTable, new_series_bytes_max};

@@ -11,7 +11,7 @@ use formats::number::{push_timestamp, push_value};
 use formats::time_text::{EARLIEST_MS, LATEST_MS};
 use model::labels::METRIC_NAME;
 use serde_json::{Value, json};
-use storage::{Exemplar, Metadata, MetricType};
+use storage::{Exemplar, Metadata, MetricType, SeriesExemplars};
 
 use crate::clock;
 use crate::http::App;
@@ -22,7 +22,7 @@ use crate::http::params::Params;
 use crate::http::prometheus::envelope::{self, ResponseAnnotations};
 use crate::http::prometheus::json_writer::JsonWriter;
 use crate::http::request;
-use crate::query::exemplars::{ExemplarScope, MetadataByMetric, SeriesExemplars};
+use crate::query::exemplars::{ExemplarScope, MetadataByMetric};
 use crate::query::label_queries::{LabelQuery, Scope};
 
 /// OpenMetrics names the families of these types without the suffix that their series have.

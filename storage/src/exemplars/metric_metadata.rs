@@ -63,11 +63,17 @@ impl MetricMetadata {
         self.metrics.get(metric).cloned().unwrap_or_default()
     }
 
-    /// The entries of the next few metrics by name; of the first few for `None`.
-    pub fn entries_after(&self, metric: Option<&str>) -> Vec<Arc<Metadata>> {
-        const METRICS_AT_ONCE: usize = 256;
-        let following = self.metrics.range::<str, _>((metric.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
-        following.take(METRICS_AT_ONCE).flat_map(|(_, entries)| entries).cloned().collect()
+    /// The entries of the next metrics by name, or of the first ones for `None`, until they are `entries_max` or have `bytes_max`.
+    pub fn entries_after(&self, metric: Option<&str>, entries_max: usize, bytes_max: usize) -> Vec<Arc<Metadata>> {
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        for (_, entries) in self.metrics.range::<str, _>((metric.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)) {
+            found.extend_from_slice(entries);
+            bytes += entries.iter().map(|entry| entry_bytes(entry)).sum::<usize>();
+            if found.len() >= entries_max || bytes >= bytes_max {
+                break;
+            }
+        }
+        found
     }
 
     /// Appends the form that `decode` reads.
@@ -131,7 +137,7 @@ mod tests {
         let mut bytes = Vec::new();
         metadata.encode(&mut bytes);
         let read = MetricMetadata::decode(&mut Cursor::new(&bytes, "test")).unwrap();
-        assert_eq!(read.entries_after(None), [vec![entry("down", "c")], expected].concat());
+        assert_eq!(read.entries_after(None, 256, usize::MAX), [vec![entry("down", "c")], expected].concat());
     }
 
     #[test]
@@ -139,7 +145,8 @@ mod tests {
         let mut metadata = MetricMetadata::default();
         let all = Vec::from_iter((0..900).map(|number| entry(&format!("m{:03}", number / 3), number)));
         assert!(all.iter().rev().all(|entry| metadata.push(entry)));
-        let parts = [None, Some("m255"), Some("m299")].map(|after| metadata.entries_after(after));
+        let parts = [None, Some("m255"), Some("m299")].map(|after| metadata.entries_after(after, 3 * 256, usize::MAX));
+        assert_eq!(metadata.entries_after(None, 256, 3 * ENTRY_BYTES).len(), 3);
         assert_eq!(parts, [&all[..768], &all[768..], &[]]);
     }
 

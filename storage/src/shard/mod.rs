@@ -35,7 +35,7 @@ use model::matcher::Matcher;
 use model::needs::Needs;
 
 use crate::cancellation::{Cancellation, IsCanceled};
-use crate::exemplar::{Exemplar, Metadata};
+use crate::exemplar::{Metadata, SeriesExemplars};
 use crate::fault::Result;
 use crate::head::{BLOCK_BYTES, HeadExtent};
 use crate::index::{DAY_MS, Index, LabelTable, day_of};
@@ -263,18 +263,18 @@ impl Shard {
 
     /// Exemplars in `start_ms..=end_ms` of the series that pass all matchers of any selector, each with its labels; the oldest first.
     /// The labels are copied as the iterator advances, which holds no lock in between.
-    pub fn exemplars(
-        &self,
-        selectors: &[Vec<Matcher>],
-        start_ms: i64,
-        end_ms: i64,
-    ) -> impl Iterator<Item = (Labels, Vec<Arc<Exemplar>>)> + use<> {
+    pub fn exemplars(&self, selectors: &[Vec<Matcher>], start_ms: i64, end_ms: i64) -> impl Iterator<Item = SeriesExemplars> + use<> {
         self.state().matching_exemplars(selectors, start_ms, end_ms)
     }
 
     /// The metadata of one metric, or of all by name; for each the latest entry first.
     pub fn metadata(&self, metric: Option<&str>) -> Vec<Arc<Metadata>> {
         self.state().metadata(metric)
+    }
+
+    /// A page of [`Self::metadata`]: the metrics after `metric`, until they have `entries_max` entries or `bytes_max`. Empty at the end.
+    pub fn metadata_after(&self, metric: Option<&str>, entries_max: usize, bytes_max: usize) -> Vec<Arc<Metadata>> {
+        self.state().exemplars.lock().metadata.entries_after(metric, entries_max, bytes_max)
     }
 
     /// How many series there are.

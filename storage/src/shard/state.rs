@@ -165,7 +165,7 @@ impl ShardState {
         }
         let mut all: Vec<Arc<Metadata>> = Vec::new();
         loop {
-            let next = self.exemplars.lock().metadata.entries_after(all.last().map(|last| &*last.metric));
+            let next = self.exemplars.lock().metadata.entries_after(all.last().map(|last| &*last.metric), 256, usize::MAX);
             if next.is_empty() {
                 return all;
             }
