@@ -254,7 +254,7 @@ impl Endpoint {
         let wait = response.headers().get(RETRY_AFTER).and_then(|wait| wait.to_str().ok()?.trim().parse().ok()).map(Duration::from_secs);
         let wait = wait.filter(|wait| !wait.is_zero());
         let body = read_beginning(&mut response, QUOTED_BYTES).await.unwrap_or_default();
-        let configured = Vec::from_iter(self.config.headers.iter().map(|(_, value)| value.as_str()));
+        let configured = Vec::from_iter(self.config.headers.values().map(String::as_str));
         let text = format!("{status}: {}", quote_without(&response, &body, &configured));
         let may_be_taken_later = status.is_server_error() || status.as_u16() == 429 && self.config.queue_config.retry_on_http_429;
         if may_be_taken_later {
