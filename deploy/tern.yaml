@@ -337,7 +337,7 @@ scraping:
   # - 8 for the targets that relabelling keeps: 8 KiB each, plus twice their final labels. One job or cluster gets about four fifths.
   #   All get at most a quarter of memory_limit. Further targets are counted in tern_scrape_skipped_targets.
   # - Three large answers are read and parsed at once, and two large namespaces built. Each may take up to twice the setting meanwhile
-  #   (Docker and Swarm: five times).
+  #   (Docker and Swarm: five times), and more with very many short labels; see limits.md.
   # 0: 1/32 of memory_limit, at most 256MiB.
   discovery_bytes_max: 0
 

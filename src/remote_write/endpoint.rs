@@ -217,8 +217,8 @@ impl Endpoint {
         }
     }
 
-    /// Sends a shard's metadata. It is sent periodically, so a failure is only logged. Each request has about `bytes_max` at most, and
-    /// is read just before: what a slow endpoint holds is not freed when it is replaced.
+    /// Sends a shard's metadata in requests of about `bytes_max` at most. It is sent periodically, so a failure is only logged. It is read
+    /// one page at a time, so that a slow endpoint does not keep replaced help texts in memory.
     pub async fn send_metadata(&self, replica: &Shard, bytes_max: usize) {
         let most = usize::try_from(self.config.metadata_config.max_samples_per_send).unwrap_or(usize::MAX).max(1);
         let mut page = replica.metadata_after(None, most, bytes_max);
@@ -365,7 +365,7 @@ mod tests {
         let while_it_hangs = async { (listener.accept().await, holders()).1 };
         tokio::select! {
             () = endpoint.send_metadata(&shard, 2000) => panic!("the store has not answered"),
-            // The shard and this test are two.
+            // The shard and this test each hold a reference; the request holds a third.
             holders = while_it_hangs => assert_eq!(holders, [3, 3, 2]),
         }
     }

@@ -169,7 +169,7 @@ impl EntryReader {
     fn read_batch(&mut self, batch: &[u8], skipped: Option<&Skipped>, next: &mut Position, bytes: &mut usize) -> anyhow::Result<()> {
         let (reader, mut columns) = (BatchReader::parse(batch)?, Columns::default());
         reader.decode_into(&mut columns)?;
-        // Only those are relabelled whose samples this read takes.
+        // A new series is relabelled at its first sample, because this read may end before that.
         let (definitions, defined) = (reader.definitions(), vec![OnceCell::new(); reader.definitions().len()]);
         let (mut histograms, mut uncached) = (columns.histograms.iter(), HashMap::new());
         for (at, &target) in columns.targets.iter().enumerate() {

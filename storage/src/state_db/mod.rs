@@ -53,7 +53,7 @@ pub struct EngineOptions {
     /// series are held up to an eighth of it, and stored in parts of 1/1024 of it. Shared timestamps take up to half as much again.
     /// Default 256 MiB.
     pub spill_bytes: usize,
-    /// What each reader that is not a query's reads ahead, as for an export, in bytes. Default 16 MiB.
+    /// The read-ahead limit of each reader without a cache, such as that of an export, in bytes. Default 16 MiB.
     pub read_ahead_bytes: usize,
     /// Exemplars that each shard keeps; 0 for none. Default 16 384.
     pub exemplars_max: usize,

@@ -41,8 +41,7 @@ const STEPS_BEFORE_SEEK: usize = 4;
 const SEEK_BYTES: usize = 64 << 10;
 /// Reading ahead ends at this many bytes.
 const WINDOW_BYTES_MAX: usize = 512 << 10;
-/// And at a window's share of its reader's memory: a reader has one for each table, and a range can have thousands. This is that of
-/// queries, which are short and share their buffers.
+/// The read-ahead limit of a query's reader. Its windows share it: there is one for each table, and a range can have thousands.
 const CACHED_READER_BYTES_MAX: usize = 64 << 20;
 /// What an entry takes in a buffer beside its value.
 const ENTRY_BYTES: usize = size_of::<(ChunkPosition, usize)>();
@@ -181,7 +180,7 @@ pub(crate) struct Fetching<'a> {
     pub cancellation: &'a Cancellation,
     /// How many windows share the reader's memory.
     pub windows: usize,
-    /// That memory, if there is no cache.
+    /// The read-ahead limit of a reader without a cache.
     pub reader_bytes: usize,
 }
 
