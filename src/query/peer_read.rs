@@ -13,17 +13,23 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use futures::Stream;
+use model::heap::ReadMemory;
 use tokio::runtime::Handle;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
 use crate::fairness::FairSemaphore;
 use crate::query::admission::{Cancel, QueryDeadline};
 use crate::query::shards::remote::status;
 use crate::system::blocking::{spawn_blocking, spawn_for_peer};
+use crate::system::memory_limiter;
+use crate::system::mutex::Mutex;
 
 /// How long a client without a slot waits for one before it makes an attempt, and how long that may take at least.
 const ATTEMPT_AFTER: Duration = Duration::from_millis(200);
 const ATTEMPT_TIME: Duration = Duration::from_secs(1);
+/// After this time, the rest of a stream may be dropped for lack of memory.
+const UNREAD_AFTER: Duration = Duration::from_secs(1);
 static ATTEMPTS: LazyLock<Arc<FairSemaphore<u64>>> = LazyLock::new(|| FairSemaphore::new(2, usize::MAX));
 
 pub type FrameStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -95,13 +101,34 @@ impl PeerRead {
         Box::pin(futures::stream::try_unfold((self, Some(open)), |(read, open)| async move {
             let Some(open) = open else { return Ok::<_, Status>(None) };
             let (frame, rest) = read.run(move || next_frame(open)).await?;
-            Ok(Some((frame, (read, rest))))
+            Ok(Some((frame, (read, rest.map(|rest| dropped_when(rest, memory_is_needed()))))))
         }))
     }
 }
 
 /// Returns the frames that are left.
 type Open<T> = Box<dyn FnOnce() -> Result<Frames<T>, Status> + Send>;
+
+/// Returns when a stream has been unread for a while, and the node must end reads that wait.
+async fn memory_is_needed() {
+    tokio::time::sleep(UNREAD_AFTER).await;
+    memory_limiter::while_it_fits(std::future::pending::<()>(), || !memory_limiter::must_end_reads()).await;
+}
+
+/// Frees the frames if `event` comes before they are opened; opening them then fails. Nothing polls an unread stream, so a task does that.
+fn dropped_when<T: 'static>(open: Open<T>, event: impl Future<Output = ()> + Send + 'static) -> Open<T> {
+    let kept = Arc::new(Mutex::new(Some(open)));
+    let watched = Arc::downgrade(&kept);
+    let watcher = AbortOnDropHandle::new(tokio::spawn(async move {
+        event.await;
+        drop(watched.upgrade().and_then(|kept| kept.lock().take()));
+    }));
+    Box::new(move || {
+        drop(watcher);
+        let open = kept.lock().take();
+        open.ok_or_else(|| Status::unavailable(ReadMemory::REFUSAL))?()
+    })
+}
 
 fn next_frame<T: 'static>(open: Open<T>) -> Result<(T, Option<Open<T>>), Status> {
     let mut frames = open()?;
@@ -216,5 +243,16 @@ mod tests {
         let displaced = futures::future::select_all([3, 4, 5].map(|client| Box::pin(endless(client))));
         let ((displaced, ..), small) = tokio::join!(displaced, small);
         assert_eq!((displaced, small), (Err(tonic::Code::Unavailable), Some(7)));
+    }
+
+    #[tokio::test]
+    async fn unread_frames_are_freed_when_their_memory_is_needed() {
+        let frames =
+            |held: oneshot::Sender<()>| -> Open<u8> { Box::new(move || Ok(Box::new(move || Ok((u8::from(held.is_closed()), true))))) };
+        let ((first, _first_alive), (second, second_alive)) = (oneshot::channel(), oneshot::channel());
+        let (kept, dropped) = (dropped_when(frames(first), std::future::pending()), dropped_when(frames(second), async {}));
+        assert!(second_alive.await.is_err());
+        assert!(dropped().is_err_and(|status| status.message() == ReadMemory::REFUSAL));
+        assert!(kept().is_ok());
     }
 }

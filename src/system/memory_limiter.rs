@@ -8,6 +8,7 @@
 //! Memory that outlives requests has no holder, and its estimates miss what libraries and the allocator keep. So the measurement acts on it
 //! too. From [`heap::is_scarce`] on, heads are sealed earlier, recent tables are dropped and connections with large buffers closed. If that
 //! does not suffice ([`is_exhausted`]), new series are refused. Their samples are then lost, so reads must not cause that: they are ended.
+//! That does not rely on what they have counted; see [`Pressure`].
 
 use std::fs::File;
 use std::io;
@@ -29,6 +30,8 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// Refused series are lost to their sender, so a peak that is shorter refuses none.
 const PEAK_TIME: Duration = Duration::from_secs(10);
+/// For this long, reads that wait for their client are ended in case they hold more than they have counted.
+const ENDING_TIME: Duration = Duration::from_secs(3);
 
 static LIMIT: OnceLock<usize> = OnceLock::new();
 static IS_EXHAUSTED: AtomicBool = AtomicBool::new(false);
@@ -53,7 +56,7 @@ pub fn is_exhausted() -> bool {
     IS_EXHAUSTED.load(Ordering::Relaxed)
 }
 
-/// Whether reads keep the process above the hard limit. Those that wait for their client must then end.
+/// Whether reads that wait for their client must end, because the process needs their memory.
 pub fn must_end_reads() -> bool {
     MUST_END_READS.load(Ordering::Relaxed)
 }
@@ -91,18 +94,15 @@ pub fn start(limit: usize) -> io::Result<()> {
         return Ok(());
     };
     let releasing = std::thread::Builder::new().name("tern-release".to_owned()).spawn(release_when_unparked)?;
-    let (mut warned, mut last_below, mut rechecked): (Option<Instant>, _, _) = (None, Instant::now(), Instant::now());
+    let (mut warned, mut pressure, mut rechecked): (Option<Instant>, _, _) = (None, Pressure::new(limit), Instant::now());
     let measure = move || {
         loop {
             let used = anonymous_bytes(&statm).unwrap_or(0);
             heap::set_holder_bytes_max(holder_bytes_max(limit, used));
             heap::set_scarce(used > soft_limit(limit) - limit / 16);
-            let without_reads = used.saturating_sub(HELD_BY_READS.get().map_or(0, |held| held()));
-            if without_reads <= soft_limit(limit) {
-                last_below = Instant::now();
-            }
-            IS_EXHAUSTED.store(exhausts(limit, without_reads, last_below.elapsed()), Ordering::Relaxed);
-            MUST_END_READS.store(used > hard_limit(limit) && without_reads <= hard_limit(limit), Ordering::Relaxed);
+            pressure.update(used, HELD_BY_READS.get().map_or(0, |held| held()), Instant::now());
+            IS_EXHAUSTED.store(pressure.is_exhausted, Ordering::Relaxed);
+            MUST_END_READS.store(pressure.must_end_reads, Ordering::Relaxed);
             if used > soft_limit(limit) / 4 * 3 {
                 releasing.thread().unpark();
             }
@@ -131,14 +131,49 @@ fn hard_limit(limit: usize) -> usize {
     soft_limit(limit).midpoint(limit)
 }
 
-/// `above` is the time since the process was last within the soft limit.
-fn exhausts(limit: usize, used: usize, above: Duration) -> bool {
-    above > PEAK_TIME || used > hard_limit(limit)
+/// The last sixteenth is for the kernel.
+fn usable(limit: usize) -> usize {
+    limit / 16 * 15
 }
 
-/// Three times what is free below the soft limit. Beyond that, light holders share what is left; the last sixteenth is for the kernel.
+/// Decides when to end reads and when to refuse new series.
+///
+/// A slow client can keep more alive than its read has counted: buffers, or shared data that has been replaced since. So reads are also ended
+/// when new series are about to be refused, whatever seems to hold the memory. If that does not help, the node is full of series, and
+/// reads go on so that it can still be backed up, until no memory is left.
+struct Pressure {
+    limit: usize,
+    /// Since when the process has been above the soft limit even without its reads.
+    above_soft_since: Option<Instant>,
+    /// When it was first about to refuse new series since then.
+    ending_since: Option<Instant>,
+    is_exhausted: bool,
+    must_end_reads: bool,
+}
+
+impl Pressure {
+    fn new(limit: usize) -> Pressure {
+        Pressure { limit, above_soft_since: None, ending_since: None, is_exhausted: false, must_end_reads: false }
+    }
+
+    /// `reads` is the part of the `used` bytes that reads have counted.
+    fn update(&mut self, used: usize, reads: usize, now: Instant) {
+        let (without_reads, hard_limit) = (used.saturating_sub(reads), hard_limit(self.limit));
+        if without_reads <= soft_limit(self.limit) {
+            (self.above_soft_since, self.ending_since) = (None, None);
+        } else if now - *self.above_soft_since.get_or_insert(now) > PEAK_TIME - ENDING_TIME || without_reads > hard_limit {
+            self.ending_since.get_or_insert(now);
+        }
+        self.is_exhausted = self.above_soft_since.is_some_and(|since| now - since > PEAK_TIME) || without_reads > hard_limit;
+        self.must_end_reads = (used > hard_limit && without_reads <= hard_limit)
+            || self.ending_since.is_some_and(|since| now - since < ENDING_TIME)
+            || used > usable(self.limit);
+    }
+}
+
+/// Three times what is free below the soft limit. Beyond that, light holders share what is left.
 fn holder_bytes_max(limit: usize, used: usize) -> usize {
-    let of_reserve = (limit / 16 * 15).saturating_sub(used) / 8;
+    let of_reserve = usable(limit).saturating_sub(used) / 8;
     soft_limit(limit).saturating_sub(used).saturating_mul(heap::FREE_MULTIPLE).max(of_reserve).max(HOLDER_BYTES_MIN)
 }
 
@@ -172,10 +207,37 @@ fn release_when_unparked() {
 mod tests {
     use super::*;
 
+    /// Whether reads are ended and new series refused at each second, on a node of 4 GiB that uses these MiB, in all and for reads.
+    fn decisions(measured: &[(u64, usize, usize)]) -> Vec<(bool, bool)> {
+        let (mut pressure, start) = (Pressure::new(4 << 30), Instant::now());
+        let decide = |&(second, used_mib, reads_mib): &(u64, usize, usize)| {
+            pressure.update(used_mib << 20, reads_mib << 20, start + Duration::from_secs(second));
+            (pressure.must_end_reads, pressure.is_exhausted)
+        };
+        measured.iter().map(decide).collect()
+    }
+
+    const NEITHER: (bool, bool) = (false, false);
+    const ENDS_READS: (bool, bool) = (true, false);
+    const REFUSES_SERIES: (bool, bool) = (false, true);
+    const BOTH: (bool, bool) = (true, true);
+
     #[test]
-    fn only_a_long_or_a_high_peak_refuses_new_series() {
-        let cases = [(3400, 9), (3400, 11), (3800, 0)];
-        assert_eq!(cases.map(|(used_mib, seconds)| exhausts(4 << 30, used_mib << 20, Duration::from_secs(seconds))), [false, true, true]);
+    fn counted_reads_are_ended_above_the_hard_limit_and_cost_no_new_series() {
+        assert_eq!(decisions(&[(0, 3700, 1000), (60, 3700, 1000), (61, 3800, 1000)]), [NEITHER, NEITHER, ENDS_READS]);
+    }
+
+    #[test]
+    fn reads_are_ended_before_each_long_peak_refuses_new_series_although_they_have_counted_nothing() {
+        let peak = |start: u64| [(start, 3400, 0), (start + 6, 3400, 0), (start + 8, 3400, 0), (start + 9, 1000, 0)];
+        assert_eq!(decisions(&[peak(0), peak(20)].concat()), [NEITHER, NEITHER, ENDS_READS, NEITHER].repeat(2));
+        assert_eq!(decisions(&[(0, 3800, 0), (1, 1000, 0)]), [BOTH, NEITHER]);
+    }
+
+    #[test]
+    fn a_node_that_is_full_of_series_can_be_read_until_no_memory_is_left() {
+        let measured = [(0, 3400, 0), (8, 3400, 0), (12, 3400, 0), (600, 3800, 0), (601, 3900, 0)];
+        assert_eq!(decisions(&measured), [NEITHER, ENDS_READS, REFUSES_SERIES, REFUSES_SERIES, BOTH]);
     }
 
     #[test]
