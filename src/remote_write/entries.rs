@@ -6,6 +6,7 @@ use std::sync::{Arc, LazyLock};
 
 use anyhow::Context;
 use formats::stored_series::StoredSeries;
+use model::heap;
 use model::histogram::Histogram;
 use model::labels::{Label, LabelSet, Labels};
 use raft::AppliedEntry;
@@ -36,10 +37,11 @@ const READERS_WITH_WHOLE_FRACTION: usize = 3;
 /// Each reader of the node holds a clone, whether it reads the log or stored samples.
 pub static READERS: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
 
-/// [`memory_limiter::capped`] for one reader.
+/// [`memory_limiter::capped`] for one reader; a quarter of that while memory is scarce.
 fn capped(bytes: usize, divisor: usize) -> usize {
     let readers = (Arc::strong_count(&READERS) - 1).max(READERS_WITH_WHOLE_FRACTION);
-    memory_limiter::capped(bytes, divisor * readers / READERS_WITH_WHOLE_FRACTION)
+    let bytes = memory_limiter::capped(bytes, divisor * readers / READERS_WITH_WHOLE_FRACTION);
+    if heap::is_scarce() { bytes / 4 } else { bytes }
 }
 
 /// The size of a request that no read of the log limits: one of stored samples, of which a reader holds four copies, or of metadata.
@@ -66,7 +68,7 @@ pub struct EntryReader {
     known_bytes: usize,
     /// The number of series that were not cached because the cache was full.
     misses: usize,
-    /// See [`Self::forget_removed`].
+    /// See [`Self::trim`].
     removed: u64,
     /// Each sample with the position before it and the hash of its series.
     queue: VecDeque<(Position, u64, OutgoingSample)>,
@@ -225,13 +227,20 @@ impl EntryReader {
         outgoing
     }
 
-    /// Empties the cache if the shard has removed series since the last call: their labels count as series while anybody holds them.
-    /// Blocks on the index.
-    pub fn forget_removed(&mut self) {
+    /// Whether the cache is within its limit, which can fall.
+    pub fn cache_fits(&self) -> bool {
+        self.known_bytes <= capped(KNOWN_BYTES_MAX, 32)
+    }
+
+    /// Frees unused capacity. Empties the cache if it no longer fits, or if the shard has removed series since the last call: their labels
+    /// count as series while anybody holds them. Blocks on the index.
+    pub fn trim(&mut self) {
         let removed = u64::from(self.shard.series_numbered()).saturating_sub(self.shard.series_count());
-        if removed > self.removed {
+        if removed > self.removed || !self.cache_fits() {
             (self.known, self.known_bytes, self.misses, self.removed) = (HashMap::new(), 0, 0, removed);
         }
+        self.queue.shrink_to_fit();
+        self.counted_labels = HashSet::new();
     }
 
     /// The time of the next sample.
@@ -365,15 +374,18 @@ mod tests {
         reader.known_bytes = KNOWN_BYTES_MAX;
         assert!((0..MISSES_PER_ENTRY).all(|_| reader.outgoing(1, &mut HashMap::new()).is_none()) && reader.known.contains_key(&0));
         assert!(reader.outgoing(1, &mut HashMap::new()).is_none());
-        reader.forget_removed();
+        reader.trim();
         assert_eq!((reader.known.len(), reader.known_bytes), (1, KNOWN_ENTRY_BYTES));
+        reader.known_bytes = KNOWN_BYTES_MAX + 1;
+        reader.trim();
+        assert!(reader.known.is_empty() && reader.outgoing(0, &mut HashMap::new()).is_some());
         let removals = [SeriesRemoval::Announce { token: 1, series: vec![0] }, SeriesRemoval::Remove { token: 1, series: vec![0] }];
         for (entry, removal) in (2..).zip(&removals) {
             let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
             builder.set_removal(removal);
             shard.apply(entry, &batch::join(&[builder.encode().into()])).expect("applied");
         }
-        reader.forget_removed();
+        reader.trim();
         assert!(shard.series_count() == 0 && reader.known.is_empty());
     }
 

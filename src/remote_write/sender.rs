@@ -174,7 +174,16 @@ impl Sender {
                 let (requests, end) = (reader.take(&round), round.end);
                 reached_ms = requests.iter().flatten().map(|sample| sample.time_ms).fold(reached_ms, i64::max);
                 lease.checkpoint.round = Some(round);
-                self.deliver(lease, requests.into_iter().map(Request::new).collect()).await?;
+                let mut delivering = Box::pin(self.deliver(lease, requests.into_iter().map(Request::new).collect()));
+                // The endpoint may be down for hours.
+                let delivered = loop {
+                    match memory_limiter::while_it_fits(&mut delivering, || reader.cache_fits()).await {
+                        Some(delivered) => break delivered,
+                        None => reader = trimmed(reader).await?,
+                    }
+                };
+                drop(delivering);
+                delivered?;
                 (lease.checkpoint.sent, lease.checkpoint.round) = (end, None);
                 // What arrived during a short round is no backlog, whatever its timestamps.
                 let is_behind = end.index < if began.elapsed() < RENEW_INTERVAL { applied } else { self.applied() };
@@ -185,11 +194,7 @@ impl Sender {
             metadata_task.get_or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(send_metadata(&self.endpoint, &replica))));
             // Otherwise the endpoint would get many small requests.
             if is_caught_up && reader.queued() == 0 {
-                let forgetting = spawn_blocking(move || {
-                    reader.forget_removed();
-                    reader
-                });
-                reader = forgetting.await?;
+                reader = trimmed(reader).await?;
                 self.pause(POLL_INTERVAL).await;
             }
         }
@@ -236,6 +241,9 @@ impl Sender {
     async fn read(&self, mut reader: EntryReader) -> anyhow::Result<EntryReader> {
         let log = self.node.applied_log(self.shard).context("its replica is gone")?;
         let reading = run_in_slot(&READING, move || {
+            if !reader.cache_fits() {
+                reader.trim();
+            }
             let entries = log.entries(reader.position().index)?;
             ensure!(!entries.is_empty(), "its log does not reach back to the checkpoint");
             reader.read(&entries).map(|()| reader)
@@ -356,6 +364,14 @@ impl Sender {
     async fn pause(&self, time: Duration) {
         self.stop.run_until_cancelled(sleep(time)).await;
     }
+}
+
+async fn trimmed(mut reader: EntryReader) -> anyhow::Result<EntryReader> {
+    let trimming = spawn_blocking(move || {
+        reader.trim();
+        reader
+    });
+    Ok(trimming.await?)
 }
 
 /// Sends a shard's metadata at each interval. That can take hundreds of requests, for which samples must not wait.
