@@ -55,6 +55,7 @@ pub struct Reader {
     only_at: Option<Vec<i64>>,
     /// See [`Self::set_only_newest`].
     only_newest: Option<usize>,
+    _counted: Arc<()>,
 }
 
 /// Where a table's chunks come from.
@@ -72,6 +73,7 @@ impl Reader {
         let (is_cached, next, cancellation, range, sources, head, found, sealed_histograms, histograms, rolled, only_at) =
             Default::default();
         Self {
+            _counted: Arc::clone(&state.db.readers),
             state,
             skips_damage,
             is_cached,

@@ -35,6 +35,9 @@ use crate::state_db::window::{Entries, Fetching, TableChunks, Window};
 use crate::tombstones::Tombstones;
 use crate::waiting::Mutex;
 
+/// The read-ahead limit of a reader with a cache, while there are few readers.
+const CACHED_READER_BYTES_MAX: usize = 64 << 20;
+
 /// The content of one shard. Its fields are private to this folder; each has its own lock, taken in the order of `locks`.
 pub(crate) struct ShardState {
     pub(super) db: Arc<StateDb>,
@@ -296,9 +299,11 @@ impl ShardState {
 
     /// How a reader fetches from disk. `next` are the series that it will read after the current one, if known.
     pub fn fetching<'a>(&'a self, is_cached: bool, next: Option<&'a [SeriesId]>) -> Fetching<'a> {
+        let own_max = if is_cached { CACHED_READER_BYTES_MAX } else { self.db.options.read_ahead_bytes };
+        let readers = Arc::strong_count(&self.db.readers) - 1;
         Fetching {
             windows: 1,
-            reader_bytes: self.db.options.read_ahead_bytes,
+            reader_bytes: own_max.min(self.db.options.all_read_ahead_bytes >> readers.next_power_of_two().ilog2()),
             rocks: &self.db.rocks,
             cache: is_cached.then_some(&self.db.chunk_cache),
             next,
@@ -445,4 +450,20 @@ pub(crate) fn remove_content(db: &StateDb, owner: Owner) -> Result<()> {
 /// The last millisecond of a bucket.
 pub(crate) fn bucket_last(bucket: i64) -> i64 {
     bucket_start(bucket.saturating_add(1)).saturating_sub(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Engine, EngineOptions, MemoryDisk};
+
+    #[test]
+    fn all_readers_share_one_limit_for_reading_ahead() {
+        let engine = Engine::open_in_memory(&MemoryDisk::new(), EngineOptions { all_read_ahead_bytes: 128 << 20, ..Default::default() });
+        let shard = engine.unwrap().open_shard(0).unwrap();
+        let mib_beside = |count: usize| {
+            let readers = Vec::from_iter((0..count).map(|_| shard.reader()));
+            [true, false].map(|is_cached| readers[0].state.fetching(is_cached, None).reader_bytes >> 20)
+        };
+        assert_eq!([1, 4, 100, 1].map(mib_beside), [[64, 16], [32, 16], [1, 1], [64, 16]]);
+    }
 }

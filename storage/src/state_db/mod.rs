@@ -14,6 +14,7 @@ pub mod window;
 pub mod table_writer;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use crate::disk::damage::{self, Damages};
@@ -55,6 +56,8 @@ pub struct EngineOptions {
     pub spill_bytes: usize,
     /// The read-ahead limit of each reader without a cache, such as that of an export, in bytes. Default 16 MiB.
     pub read_ahead_bytes: usize,
+    /// The read-ahead limit that all readers share, in bytes: each thread of a query has its own. Default 4 GiB.
+    pub all_read_ahead_bytes: usize,
     /// Exemplars that each shard keeps; 0 for none. Default 16 384.
     pub exemplars_max: usize,
     /// Files of the database kept open. Default 512.
@@ -87,6 +90,7 @@ impl Default for EngineOptions {
             recent_bytes_max: 512 << 20,
             spill_bytes: 256 << 20,
             read_ahead_bytes: 16 << 20,
+            all_read_ahead_bytes: 4 << 30,
             has_ha_pairs: false,
             exemplars_max: 16 << 10,
             open_files_max: 512,
@@ -102,6 +106,8 @@ pub(crate) struct StateDb {
     pub files: SortedFiles,
     pub table_memory: TableMemory,
     pub chunk_cache: ReadAheadCache,
+    /// Each reader holds a clone, so this counts them.
+    pub readers: Arc<()>,
     pub summary_cache: SummaryCache,
     pub damages: Damages,
     /// None in memory.
@@ -146,6 +152,7 @@ impl StateDb {
         let generation = read_fact(&rocks, FACT_GENERATION)?.map_or(0, u32::from_le_bytes);
         Ok(Self {
             rocks,
+            readers: Arc::default(),
             chunk_cache: ReadAheadCache::new(options.block_cache_bytes / 8 * 5, 16 << 10),
             summary_cache: SummaryCache::new(options.block_cache_bytes / 8, 512),
             table_memory: TableMemory::new(options.recent_bytes_max),

@@ -41,8 +41,6 @@ const STEPS_BEFORE_SEEK: usize = 4;
 const SEEK_BYTES: usize = 64 << 10;
 /// Reading ahead ends at this many bytes.
 const WINDOW_BYTES_MAX: usize = 512 << 10;
-/// The read-ahead limit of a query's reader. Its windows share it: there is one for each table, and a range can have thousands.
-const CACHED_READER_BYTES_MAX: usize = 64 << 20;
 /// What an entry takes in a buffer beside its value.
 const ENTRY_BYTES: usize = size_of::<(ChunkPosition, usize)>();
 /// The entries of a series beyond this many bytes are not buffered.
@@ -178,17 +176,16 @@ pub(crate) struct Fetching<'a> {
     pub next: Option<&'a [SeriesId]>,
     pub metrics: &'a dyn Metrics,
     pub cancellation: &'a Cancellation,
-    /// How many windows share the reader's memory.
+    /// How many windows share the reader's memory: there is one for each table, and a range can have thousands.
     pub windows: usize,
-    /// The read-ahead limit of a reader without a cache.
+    /// The reader's read-ahead limit.
     pub reader_bytes: usize,
 }
 
 impl Fetching<'_> {
     /// A power of two, so that cached buffers still fit after a seal.
     fn window_bytes_max(&self) -> usize {
-        let total = if self.cache.is_some() { CACHED_READER_BYTES_MAX } else { self.reader_bytes };
-        WINDOW_BYTES_MAX.min(total >> self.windows.next_power_of_two().ilog2())
+        WINDOW_BYTES_MAX.min(self.reader_bytes >> self.windows.next_power_of_two().ilog2())
     }
 }
 
