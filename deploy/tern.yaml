@@ -10,7 +10,7 @@ data_dir: ./data
 
 # The memory that this node may take. 0: that of the machine or container; set it if other programs share them. The limits below add up to
 # more. So as the node nears four fifths of this (two thirds of 1GiB), the clients, jobs, rule groups and queries that hold most are
-# refused first.
+# refused first. Where this file speaks of cores, beyond four only one counts for each 256MiB.
 memory_limit: 0
 
 # Address for HTTP: ingest, queries, administration, /metrics.

@@ -104,7 +104,7 @@ impl Sender {
             slots: Mutex::default(),
             medium: MemoryPool::new(memory_kib_max() / MEDIUM_MEMORY_DIVISOR),
             large: MemoryPool::new(memory_kib_max()),
-            small_rendering: rendering(std::thread::available_parallelism().map_or(2, usize::from)),
+            small_rendering: rendering(memory_limiter::cores()),
             tokens: Mutex::default(),
         }
     }

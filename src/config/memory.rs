@@ -2,11 +2,25 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::LazyLock;
 
 use super::{ConfigError, Layers, value};
 
 /// A node needs about this much for its caches and write buffers.
 const LIMIT_MIN: usize = 512 << 20;
+
+/// How many cores to size thread pools and parallel work for, with a `memory_limit` of `limit` bytes. Each thread has buffers, and a
+/// container often has a memory limit but all cores of its host. So beyond four, one counts for each 256 MiB.
+pub fn cores_within(limit: usize) -> usize {
+    // Finding out reads files.
+    static AVAILABLE: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(2, usize::from));
+    (*AVAILABLE).min((limit >> 28).max(4))
+}
+
+/// [`cores_within`] the configured limit.
+pub fn cores(layers: &Layers) -> Result<usize, ConfigError> {
+    limit(layers).map(cores_within)
+}
 
 /// `memory_limit` in bytes, with its default resolved.
 pub fn limit(layers: &Layers) -> Result<usize, ConfigError> {

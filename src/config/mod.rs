@@ -28,6 +28,7 @@ pub use features::Features;
 pub use layers::{Layers, Origin};
 pub use log::LogSettings;
 pub use manual::{DEFAULT_FILE, Manual};
+pub use memory::cores_within;
 pub use peers::Peer;
 pub use push::PushSettings;
 pub use rules::{AlertmanagerAddress, RuleSettings};

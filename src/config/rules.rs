@@ -38,7 +38,7 @@ impl RuleSettings {
             files: layers.read("rules.files", value::texts)?,
             evaluation_interval: layers.read("rules.evaluation_interval", value::duration_above_zero)?,
             query_offset: layers.read("rules.query_offset", value::duration)?,
-            concurrency: if concurrency == 0 { half_the_cores() } else { concurrency },
+            concurrency: if concurrency == 0 { (memory::cores(layers)? / 2).max(1) } else { concurrency },
             memory_bytes: memory::size_or(layers, "rules.memory_bytes", |limit| (limit / 8).min(1 << 30))?,
             alertmanagers: layers.read("alerting.alertmanagers", |text| value::list(text, AlertmanagerAddress::parse))?,
             alertmanager_http_config: layers.read("alerting.http_config", value::optional_path)?,
@@ -65,10 +65,6 @@ impl AlertmanagerAddress {
         value::dial_address(&authority).ok().filter(|_| is_plain).ok_or_else(problem)?;
         Ok(AlertmanagerAddress { is_secure: scheme == "https", authority, path_prefix: path.trim_end_matches('/').to_owned() })
     }
-}
-
-fn half_the_cores() -> usize {
-    std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).max(1))
 }
 
 #[cfg(test)]

@@ -375,7 +375,7 @@ fn read_query(layers: &Layers) -> Result<QuerySettings, ConfigError> {
         consistency: layers.read("query.consistency", Consistency::parse)?,
         timeout: layers.read("query.timeout", value::duration_above_zero)?,
         barrier_timeout: layers.read("query.barrier_timeout", value::duration_above_zero)?,
-        concurrency: if concurrency == 0 { (cores() * 2).min(for_memory) } else { concurrency },
+        concurrency: if concurrency == 0 { (memory::cores(layers)? * 2).min(for_memory) } else { concurrency },
         samples_max: layers.read("query.samples_max", value::count_above_zero)?,
         memory_bytes: layers.read("query.memory_bytes", value::size_above_zero)?,
         bytes_in_flight_max: memory::size_or(layers, "query.bytes_in_flight_max", |limit| (limit / 16).min(256 << 20))?,
@@ -426,7 +426,7 @@ fn read_web(layers: &Layers) -> Result<WebSettings, ConfigError> {
         })?,
         search_limit: layers.read("web.search_limit", value::count)?,
         notification_subscribers: layers.read("web.notification_subscribers", value::count)?,
-        threads: if threads == 0 { cores() } else { threads },
+        threads: if threads == 0 { memory::cores(layers)? } else { threads },
         shutdown_timeout: layers.read("web.shutdown_timeout", value::duration)?,
     })
 }
@@ -464,10 +464,6 @@ fn parse_node_id(text: &str, peers: &[Peer]) -> Result<u64, String> {
 fn grpc_address_for(http: SocketAddr) -> Result<SocketAddr, String> {
     let port = http.port().checked_add(GRPC_PORT_OFFSET).ok_or("the HTTP port is too high to add 100; set grpc")?;
     Ok(SocketAddr::new(http.ip(), port))
-}
-
-fn cores() -> usize {
-    std::thread::available_parallelism().map_or(2, usize::from)
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::semaphore::{FairSemaphore, with_reserved};
 use super::usage::Usage;
 use crate::system::blocking::spawn_blocking;
+use crate::system::memory_limiter;
 use crate::system::mutex::Mutex;
 
 /// Concurrent look-ups, by quota. Each takes a thread and cannot be cancelled, for ten seconds or more if a name server is silent.
@@ -28,7 +29,7 @@ const SILENT_AFTER: Duration = Duration::from_secs(2);
 const QUANTUM: Duration = Duration::from_millis(2);
 /// A longer poll counts as this: its thread was probably stopped.
 const POLL_MAX: Duration = Duration::from_millis(100);
-static THREADS: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(2, usize::from));
+static THREADS: LazyLock<usize> = LazyLock::new(memory_limiter::cores);
 
 thread_local! {
     /// Whether the task that was just polled waits in [`without_turns`].

@@ -17,6 +17,7 @@ use crate::fairness::FairSemaphore;
 use crate::ingest::write_report::WriteFailure;
 use crate::peers::Peers;
 use crate::system::cpu_time::{CpuTimer, thread_cpu_time};
+use crate::system::memory_limiter;
 
 /// The time for the lookups of one part, unless a single sample needs more.
 const PART_TIME_MAX: Duration = Duration::from_millis(40);
@@ -91,7 +92,7 @@ pub struct DryRuns {
 impl DryRuns {
     /// Uses about one blocking thread of the runtime for each core.
     pub fn new(runtime: Handle) -> DryRuns {
-        DryRuns { runtime, threads: FairSemaphore::new(std::thread::available_parallelism().map_or(2, usize::from), usize::MAX) }
+        DryRuns { runtime, threads: FairSemaphore::new(memory_limiter::cores(), usize::MAX) }
     }
 
     /// Returns the whole batch at once if it needs no lookups.

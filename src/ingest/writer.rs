@@ -111,7 +111,7 @@ impl Writer {
         parser_runtime: Handle,
     ) -> Writer {
         let (router, metrics) = (Arc::new(router), Arc::clone(refusals.metrics()));
-        let cores = std::thread::available_parallelism().map_or(2, usize::from);
+        let cores = memory_limiter::cores();
         // A decoder checks the budget only between entries, so it may hold one uncounted entry, at worst as large as a body.
         let bodies_max = (settings.bytes_in_flight_max / settings.decompressed_bytes.max(1)).max(2);
         Writer {

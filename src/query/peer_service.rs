@@ -41,6 +41,7 @@ use crate::query::shards::ordered::OrderedCursor;
 use crate::query::shards::remote::status;
 use crate::self_metrics::SelfMetrics;
 use crate::system::blocking::{run_in_slot, spawn_for_peer};
+use crate::system::memory_limiter;
 
 /// A frame is sent when it holds this much.
 const FRAME_BYTES: usize = 256 * 1024;
@@ -74,6 +75,7 @@ pub struct PeerService {
 impl PeerService {
     pub fn new(settings: &QuerySettings, series_limits: Arc<SeriesLimits>, dry_runs: DryRuns, metrics: Arc<SelfMetrics>) -> PeerService {
         let limits = EngineOptions {
+            threads_max: memory_limiter::cores(),
             samples_max: settings.samples_max,
             memory_bytes_max: settings.memory_bytes,
             timeout: settings.timeout,

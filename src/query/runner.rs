@@ -119,6 +119,7 @@ impl Runner {
         metrics: Arc<SelfMetrics>,
     ) -> Runner {
         let options = EngineOptions {
+            threads_max: memory_limiter::cores(),
             samples_max: settings.samples_max,
             memory_bytes_max: settings.memory_bytes,
             timeout: settings.timeout,

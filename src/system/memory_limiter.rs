@@ -20,6 +20,8 @@ use std::time::{Duration, Instant};
 use model::heap;
 use tokio::sync::Notify;
 
+use crate::config;
+
 /// Enough for an ordinary write, scrape or query.
 const HOLDER_BYTES_MIN: usize = 4 << 20;
 /// What is kept free above the soft limit, unless that is over a third of the memory.
@@ -48,6 +50,11 @@ pub fn limit() -> usize {
 /// Lowers a buffer's or cache's limit of `bytes` to `memory_limit / divisor`, for small nodes.
 pub fn capped(bytes: usize, divisor: usize) -> usize {
     bytes.min(limit() / divisor)
+}
+
+/// How many cores to size parallel work for; see [`config::cores_within`].
+pub fn cores() -> usize {
+    config::cores_within(limit())
 }
 
 /// Whether the process has no memory for new series: even without its reads, it has been above the soft limit for [`PEAK_TIME`], or is

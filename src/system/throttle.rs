@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 use promql::engine::ThreadScope;
 
 use super::cpu_time::CpuTimer;
+use super::memory_limiter;
 use super::mutex::Mutex;
 use super::pinning;
 use super::priority::{self, ThreadId, is_runnable, thread_id};
@@ -37,7 +38,7 @@ const CANCEL_INTERVAL: Duration = Duration::from_millis(20);
 /// More than one, so that no core idles when a thread blocks in its turn.
 const THREADS_PER_CORE: usize = 2;
 
-static CORES: LazyLock<usize> = LazyLock::new(|| thread::available_parallelism().map_or(2, usize::from));
+static CORES: LazyLock<usize> = LazyLock::new(memory_limiter::cores);
 static TURNS: LazyLock<Turns> = LazyLock::new(|| Turns::new(THREADS_PER_CORE * *CORES));
 
 thread_local! {

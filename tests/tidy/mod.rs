@@ -163,6 +163,17 @@ fn files_are_not_too_long_and_tell_their_story() {
 }
 
 #[test]
+fn parallel_work_is_sized_by_memory_too() {
+    let asks_for_cores = |file: &&SourceFile| file.path.starts_with("src/") && file.product().contains("available_parallelism");
+    let files = house();
+    let others =
+        files.iter().filter(asks_for_cores).filter(|file| !["src/config/memory.rs", "src/system/pinning.rs"].contains(&&*file.path));
+    expect_none(
+        others.map(|file| format!("{}: call memory_limiter::cores, or its memory grows with the host's cores", file.path)).collect(),
+    );
+}
+
+#[test]
 fn nothing_panics_on_what_comes_from_outside() {
     let guarded = [
         "src/",

@@ -20,6 +20,7 @@ use crate::query::admission::QueryDeadline;
 use crate::query::shards::label_memory::{LABEL_MEMORY, hold_labels};
 use crate::query::shards::local::read_failed;
 use crate::query::shards::remote::{cut_short, status};
+use crate::system::memory_limiter;
 use crate::system::mutex::Mutex;
 use crate::system::throttle::Owner;
 
@@ -129,7 +130,7 @@ impl LabelLookup<'_> {
         let shards = 0..self.source.replicas.shards();
         let selected = shards.map(|shard| Ok((shard, self.select_here(shard, limit)?))).collect::<Result<Vec<_>, SourceError>>()?;
         let series: usize = selected.iter().map(|(_, here)| here.as_ref().map_or(SERIES_PER_THREAD_MIN, |(_, ids)| ids.len())).sum();
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let cores = memory_limiter::cores();
         let threads = cores.min(selected.len()).min(series / SERIES_PER_THREAD_MIN).max(1);
         let queue = Mutex::new(selected.into_iter());
         // A closure, because in the condition of `while let` the lock would be held until the shard is read.

@@ -11,6 +11,7 @@ use std::time::Duration;
 use crate::fairness::{FairSemaphore, with_reserved, without_turns};
 use crate::system::blocking::spawn_blocking;
 use crate::system::cpu_time::CpuTimer;
+use crate::system::memory_limiter;
 
 /// More than a small machine has cores, so that a few large pages do not hold up the others.
 const PARSERS_MIN: usize = 3;
@@ -40,7 +41,7 @@ pub fn page_bytes_max(time_max: Duration) -> usize {
     usize::try_from(time_max.as_nanos() / 20).unwrap_or(usize::MAX).max(1 << 20)
 }
 
-static PERMITS: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(0, usize::from).max(PARSERS_MIN));
+static PERMITS: LazyLock<usize> = LazyLock::new(|| memory_limiter::cores().max(PARSERS_MIN));
 
 impl Default for SharedParsers {
     /// Those of a node: as many as one cluster can use.
