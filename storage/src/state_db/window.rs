@@ -493,11 +493,11 @@ mod tests {
 
     #[test]
     fn the_windows_of_a_reader_share_its_memory() {
-        let ((rocks, plain), mut window) = (stored((0..250).map(|series| place(series, 0)), 1000), Window::default());
+        let ((rocks, plain), mut window) = (stored((0..250).map(|series| place(series, 0)), 20), Window::default());
         let from = Fetching { windows: 1000, reader_bytes: 2 << 20, ..uncached(&rocks, &plain) };
         for first in BTreeSet::from_iter((0..250).map(|series| place(series, 0))) {
             window.each(from, &plain, (first, first), |_, _| Ok(())).unwrap();
-            assert!(window.buffer.as_ref().map_or(0, |buffer| buffer.memory_bytes()) * from.windows <= from.reader_bytes);
+            assert!(window.buffer.as_ref().unwrap().memory_bytes() * from.windows <= from.reader_bytes);
         }
     }
 
