@@ -148,10 +148,10 @@ async fn a_full_node_refuses_new_series_whatever_their_limit_and_closes_heavy_co
 }
 
 /// A budget of which a client's guaranteed minimum is more than the node has.
-const UNLIMITED: &str = "1024GiB";
+pub const UNLIMITED: &str = "1024GiB";
 
 /// Takes a node to its limit with unfinished queries, if `query.bytes_in_flight_max` is [`UNLIMITED`].
-async fn fill_with_requests(address: &str) -> std::io::Result<Vec<TcpStream>> {
+pub async fn fill_with_requests(address: &str) -> std::io::Result<Vec<TcpStream>> {
     let head = "POST /api/v1/query HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9000000\r\n\r\n";
     let (begun, mut stalled) = (format!("{head}{}", "a".repeat(8_000_000)), Vec::new());
     for _ in 0..90 {

@@ -14,6 +14,8 @@ use tokio::task::coop;
 const WITHOUT_DATA_MAX: usize = 100;
 /// After that, one more for this many with data.
 const WITH_DATA_PER_ONE_WITHOUT: usize = 4;
+/// What a peer may send during the handshake. `rustls` keeps several messages of 64 KiB before it verifies any.
+const HANDSHAKE_BYTES_MAX: usize = 96 << 10;
 
 /// The socket below TLS. It counts records (RFC 8446, 5.1).
 pub(crate) struct Socket<S> {
@@ -24,11 +26,13 @@ pub(crate) struct Socket<S> {
     body_left: usize,
     /// Every record adds [`WITH_DATA_PER_ONE_WITHOUT`], and one whose data is read takes back one more than that.
     debt: usize,
+    /// How much was read during the handshake; `None` after it.
+    handshake_bytes: Option<usize>,
 }
 
 impl<S> Socket<S> {
     pub fn new(stream: S) -> Socket<S> {
-        Socket { stream, head: Vec::new(), body_left: 0, debt: 0 }
+        Socket { stream, head: Vec::new(), body_left: 0, debt: 0, handshake_bytes: Some(0) }
     }
 
     /// How many records begin in the next bytes.
@@ -54,9 +58,13 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
         if self.debt > WITHOUT_DATA_MAX * WITH_DATA_PER_ONE_WITHOUT {
             return Poll::Ready(Err(io::Error::other("the peer sends too many TLS records without data")));
         }
+        if self.handshake_bytes > Some(HANDSHAKE_BYTES_MAX) {
+            return Poll::Ready(Err(io::Error::other(format!("the peer's handshake has more than {HANDSHAKE_BYTES_MAX} bytes"))));
+        }
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
         let records = self.count(&buffer.filled()[before..]);
+        self.handshake_bytes = self.handshake_bytes.map(|bytes| bytes + buffer.filled().len() - before);
         self.debt += records * WITH_DATA_PER_ONE_WITHOUT;
         spend_budget(context, records);
         Poll::Ready(Ok(()))
@@ -95,7 +103,9 @@ pub struct TlsStream<S = TcpStream> {
 
 impl<S> TlsStream<S> {
     pub(crate) fn new(stream: impl Into<tokio_rustls::TlsStream<Socket<S>>>) -> TlsStream<S> {
-        TlsStream { stream: stream.into(), error: None }
+        let mut stream = stream.into();
+        stream.get_mut().0.handshake_bytes = None;
+        TlsStream { stream, error: None }
     }
 }
 
@@ -155,6 +165,15 @@ forward_writes!(TlsStream);
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_handshake_is_limited_by_its_bytes() {
+        let record = [&[22, 3, 3][..], &16_000_u16.to_be_bytes(), &[0; 16_000]].concat();
+        for (records, fits) in [(5, true), (12, false)] {
+            let read = tokio::io::copy(&mut Socket::new(&record.repeat(records)[..]), &mut tokio::io::sink()).await;
+            assert_eq!(read.is_ok(), fits, "{read:?}");
+        }
+    }
 
     #[test]
     fn records_are_counted_wherever_the_stream_is_cut() {

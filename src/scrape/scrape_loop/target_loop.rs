@@ -239,11 +239,15 @@ impl TargetLoop {
             false => planned_ms,
         };
         // The request counts until its answer is parsed, because the target may have left its pool by then.
-        let (mut held, request) = (self.share.lease(), self.quota.request(&assignment.target));
+        let (mut held, mut request) = (self.share.lease(), self.quota.request(&assignment.target));
         let answer = match assignment.over_limit {
             Some(targets) => Err(Failure::TargetLimit { targets, limit: assignment.job.config.target_limit }.into()),
-            None => match &request {
-                Ok(_) => reachability.ask(&assignment.job, &assignment.target, &self.quota, &mut held).await,
+            None => match &mut request {
+                // A target can make its connection hold more than is counted, at any point of the exchange.
+                Ok(request) => {
+                    let asking = reachability.ask(&assignment.job, &assignment.target, &self.quota, &mut held);
+                    request.while_idle(Box::pin(asking)).await.unwrap_or_else(|refusal| Err(ScrapeError::BudgetExceeded(refusal)))
+                }
                 Err(refusal) => Err(ScrapeError::BudgetExceeded(*refusal)),
             },
         };
