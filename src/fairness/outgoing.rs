@@ -40,8 +40,8 @@ thread_local! {
 pub struct OutgoingQuota {
     /// Random.
     pub id: u64,
-    /// The memory that its HTTP/2 requests may take beside their bodies.
-    pub http2_memory: Usage,
+    /// The memory that its requests may take beside their bodies.
+    pub connection_memory: Usage,
     /// That of its cluster, if it belongs to a namespace.
     whole: Option<Arc<OutgoingQuota>>,
     all_look_ups: Arc<FairSemaphore<u64>>,
@@ -59,7 +59,7 @@ impl Default for OutgoingQuota {
     fn default() -> OutgoingQuota {
         OutgoingQuota {
             id: rand::random(),
-            http2_memory: Usage::default(),
+            connection_memory: Usage::default(),
             whole: None,
             all_look_ups: Arc::clone(&LOOK_UPS),
             look_ups: FairSemaphore::new(LOOK_UPS_PER_QUOTA, usize::MAX),
@@ -83,8 +83,8 @@ impl OutgoingQuota {
 
     /// For a namespace of this cluster.
     pub fn part(self: &Arc<Self>) -> Arc<OutgoingQuota> {
-        let (all_look_ups, http2_memory) = (Arc::clone(&self.all_look_ups), self.http2_memory.part());
-        Arc::new(OutgoingQuota { http2_memory, whole: Some(Arc::clone(self)), all_look_ups, ..OutgoingQuota::default() })
+        let (all_look_ups, connection_memory) = (Arc::clone(&self.all_look_ups), self.connection_memory.part());
+        Arc::new(OutgoingQuota { connection_memory, whole: Some(Arc::clone(self)), all_look_ups, ..OutgoingQuota::default() })
     }
 
     /// Runs `ask` on a blocking thread, once this quota and `domain` have their turn. A caller that is cancelled leaves the queue.

@@ -6,7 +6,8 @@
 //!
 //! A connection also reads only a little ahead of its caller. HTTP/2's flow control does not bound memory: it lets megabytes wait, and a
 //! frame of one byte keeps its whole receive buffer alive. What remains is little for one connection, but no budget sees it. So when
-//! memory is scarce, an idle HTTP/2 connection reads nothing more, and responses fail while their quota has too many under way.
+//! memory is scarce, an idle HTTP/2 connection reads nothing more, and responses fail while their quota has too many under way. That is
+//! checked at each read: thousands of heads can be parsed before the first of their callers runs.
 
 use std::io;
 use std::pin::Pin;
@@ -30,7 +31,7 @@ const INTERIM_BYTES: usize = 4 << 10;
 /// The memory that a response over HTTP/2 may take beside its body.
 pub const HTTP2_KEPT_BYTES: usize = 5 << 20;
 /// The end of the error of a request that this node gave up. Its server is not at fault.
-pub const OUT_OF_MEMORY: &str = "this node is near its memory_limit, and has too many HTTP/2 requests under way";
+pub const OUT_OF_MEMORY: &str = "this node is near its memory_limit, and has too many requests under way";
 
 /// The overhead that one response may have, in bytes.
 #[derive(Clone, Copy)]
@@ -41,14 +42,16 @@ pub struct OverheadMax {
     reuse: usize,
     /// The memory that the connection may keep of it.
     kept: usize,
+    /// Whether it may keep that between requests too.
+    keeps_when_idle: bool,
 }
 
 impl OverheadMax {
     /// `hyper` itself closes a connection that gets bytes between two requests.
-    pub const HTTP1: OverheadMax = OverheadMax { reading: 2 * AHEAD_BYTES_MAX, reuse: usize::MAX, kept: 0 };
+    pub const HTTP1: OverheadMax = OverheadMax { reading: 2 * AHEAD_BYTES_MAX, reuse: usize::MAX, kept: 64 << 10, keeps_when_idle: false };
     /// Twice a stream's window, because the rest of the previous response may still arrive. The queue of received frames never shrinks, so
     /// a connection that may have had a thousand in it is not kept.
-    pub const HTTP2: OverheadMax = OverheadMax { reading: 4 << 20, reuse: 8 << 10, kept: HTTP2_KEPT_BYTES };
+    pub const HTTP2: OverheadMax = OverheadMax { reading: 4 << 20, reuse: 8 << 10, kept: HTTP2_KEPT_BYTES, keeps_when_idle: true };
 }
 
 /// The limits of one connection, which serves one request at a time.
@@ -69,6 +72,11 @@ struct State {
 }
 
 impl State {
+    /// Whether to close the connection while memory is scarce. `may_hold` is asked with the memory of its quota's requests.
+    fn must_give_way(&self, may_hold: impl Fn(usize) -> bool) -> bool {
+        if self.left.is_some() { !may_hold(self.quota.connection_memory.weight(0)) } else { self.overhead_max.keeps_when_idle }
+    }
+
     fn must_close(&self) -> bool {
         let OverheadMax { reading, reuse, .. } = self.overhead_max;
         self.read.saturating_sub(self.taken) > if self.left.is_some() { reading + self.taken * OVERHEAD_PER_BODY_BYTE } else { reuse }
@@ -106,7 +114,7 @@ impl ReadAhead {
         hyper::ext::on_informational(request, move |_| shared.lock().read += INTERIM_BYTES);
         let mut state = self.0.lock();
         (state.left, state.read, state.taken) = (Some(AHEAD_BYTES_MAX), 0, 0);
-        state.quota.http2_memory.add(state.overhead_max.kept);
+        state.quota.connection_memory.add(state.overhead_max.kept);
         Exchange(self.clone())
     }
 
@@ -137,7 +145,7 @@ impl Drop for Exchange {
     fn drop(&mut self) {
         self.0.allow(None, None);
         let state = self.0.0.lock();
-        state.quota.http2_memory.subtract(state.overhead_max.kept);
+        state.quota.connection_memory.subtract(state.overhead_max.kept);
     }
 }
 
@@ -149,8 +157,7 @@ impl<R: AsyncRead + Unpin> AsyncRead for LimitedReader<R> {
                 "the server sends too much that is not a body, such as interim responses or padding",
             )));
         }
-        let has_room = || state.left.is_some() && heap::may_hold(state.quota.http2_memory.weight(0), 0);
-        if state.overhead_max.kept > 0 && heap::is_scarce() && !has_room() {
+        if heap::is_scarce() && state.must_give_way(|bytes| heap::may_hold(bytes, 0)) {
             return Poll::Ready(Err(io::Error::other(OUT_OF_MEMORY)));
         }
         state.connection = Some(context.waker().clone());
@@ -212,5 +219,19 @@ mod tests {
             reading.poll_unpin(context)
         });
         assert_eq!(waiting.await.expect("no panic").expect("no error"), 1 << 20);
+    }
+
+    #[test]
+    fn the_connections_of_a_quota_with_many_requests_give_way_over_either_protocol() {
+        let quota = Arc::<OutgoingQuota>::default();
+        let connect = |overhead_max| ReadAhead::new(overhead_max, Arc::clone(&quota));
+        let gives_way = |connection: &ReadAhead| connection.0.lock().must_give_way(|bytes| bytes <= 4 << 20);
+        let (http1, begin) = (connect(OverheadMax::HTTP1), |connection: &ReadAhead| connection.begin(&mut hyper::Request::new(())));
+        assert_eq!([gives_way(&http1), gives_way(&connect(OverheadMax::HTTP2))], [false, true], "idle");
+        let _own = begin(&http1);
+        let others = Vec::from_iter((0..100).map(|_| begin(&connect(OverheadMax::HTTP1))));
+        assert!(gives_way(&http1));
+        drop(others);
+        assert!(!gives_way(&http1));
     }
 }
