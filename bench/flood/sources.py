@@ -43,7 +43,7 @@ ANSWERS = {
     "ec2": {"": {"reservationSet": [{"ownerId": "o", "instancesSet": [MACHINE]}]}},
 }
 # How many targets behave in each way.
-TARGETS = {"silent": 2000, "stalling": 700, "large": 100, "compressed": 200, "changing": 50, "late": 50, "redirecting": 500}
+TARGETS = {"silent": 2000, "stalling": 700, "headers": 3000, "large": 100, "compressed": 200, "changing": 50, "late": 50, "redirecting": 500}
 
 
 def scrape_configs(kind, port):
@@ -134,6 +134,7 @@ class Server:
         now_ms = int(time.time() * 1000)
         pages = {
             "stalling": lambda: [response(b"\n" * 200_000)[:-1]],
+            "headers": lambda: [response(b"\n" * 9, more="".join(f"h{number}: v\r\n" for number in range(900)) + f"long: {'v' * 20_000}\r\n")[:-1]],
             "large": lambda: [response(page(20_000))],
             "compressed": lambda: [response(gzip.compress(line * 2_000_000), more="content-encoding: gzip\r\n") for line in [b"m 1\n", b"# HELP m h\n"]],
             "changing": lambda: [response(page(3000, f"m{number}")) for number in range(31)],
@@ -159,6 +160,9 @@ class Server:
             await asyncio.sleep(1.1)
             return response(b'{"type":"ERROR","object":{"code":410}}\n', "application/json")
         self.requests += 1
+        if self.kind == "headers":
+            # All that wait are answered at one moment.
+            await asyncio.sleep(-time.time() % 3)
         return next(self.answers.get(path.rsplit("/", 1)[1]) or self.answers.get("") or self.pages)
 
     async def serve(self, reader, writer):
