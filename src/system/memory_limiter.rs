@@ -147,7 +147,7 @@ fn usable(limit: usize) -> usize {
 ///
 /// A slow client can keep more alive than its read has counted: buffers, or shared data that has been replaced since. So reads are also ended
 /// when new series are about to be refused, whatever seems to hold the memory. If that does not help, the node is full of series, and
-/// reads go on so that it can still be backed up, until no memory is left.
+/// reads that fit go on, until no memory is left.
 struct Pressure {
     limit: usize,
     /// Since when the process has been above the soft limit even without its reads.
