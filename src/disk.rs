@@ -109,6 +109,7 @@ async fn open_state(settings: &Settings, files: OpenFiles) -> anyhow::Result<Ope
         // Stalled exports can keep dozens of readers.
         read_ahead_bytes: memory_limiter::capped(usual.read_ahead_bytes, 512),
         all_read_ahead_bytes: memory_limiter::capped(usual.all_read_ahead_bytes, 8),
+        skipped_bytes_max: memory_limiter::capped(usual.skipped_bytes_max, 128),
         has_ha_pairs: !settings.ingest.dedup.interval.is_zero(),
     };
     let job = spawn_blocking(move || classify_open_error(Engine::open(&folder.join("state"), options), &folder, "state"));

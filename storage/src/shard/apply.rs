@@ -108,7 +108,7 @@ impl ShardState {
             scratch.skipped = Some(Skipped::all());
             outcomes.push(self.apply_part(index, part, &key, &mut exemplars, &mut applied, scratch)?);
             if let Some(skipped) = scratch.skipped.take() {
-                applied.journal.record_skipped(index, position, skipped);
+                applied.journal.record_skipped(index, position, skipped, self.db.options.skipped_bytes_max);
             }
         }
         if let Some(first_ms) = scratch.first_ms.take() {

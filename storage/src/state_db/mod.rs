@@ -58,6 +58,8 @@ pub struct EngineOptions {
     pub read_ahead_bytes: usize,
     /// The read-ahead limit that all readers share, in bytes: each thread of a query has its own. Default 4 GiB.
     pub all_read_ahead_bytes: usize,
+    /// The limit of each shard's records for [`crate::Shard::skipped`], in bytes. Default 64 MiB.
+    pub skipped_bytes_max: usize,
     /// Exemplars that each shard keeps; 0 for none. Default 16 384.
     pub exemplars_max: usize,
     /// Files of the database kept open. Default 512.
@@ -91,6 +93,7 @@ impl Default for EngineOptions {
             spill_bytes: 256 << 20,
             read_ahead_bytes: 16 << 20,
             all_read_ahead_bytes: 4 << 30,
+            skipped_bytes_max: 64 << 20,
             has_ha_pairs: false,
             exemplars_max: 16 << 10,
             open_files_max: 512,

@@ -12,8 +12,6 @@ use crate::error::Result;
 const MINUTE_MS: i64 = 60_000;
 /// The limit of `Journal::oldest`. In-order samples add one element a minute, so it covers three weeks.
 const OLDEST_MAX: usize = 1 << 15;
-/// Beyond this, the oldest records of skipped samples are purged before their log entries are. Every seal writes all of them.
-const SKIPPED_BYTES_MAX: usize = 64 << 20;
 
 /// The samples of one batch that `apply` did not store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,10 +61,11 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    pub fn record_skipped(&mut self, index: u64, batch: usize, skipped: Skipped) {
+    /// Beyond `bytes_max`, the oldest records are purged before their log entries are. Every seal writes all of them.
+    pub fn record_skipped(&mut self, index: u64, batch: usize, skipped: Skipped, bytes_max: usize) {
         self.skipped_bytes += skipped.record_bytes();
         self.skipped.push_back((index, batch, skipped));
-        while self.skipped_bytes > SKIPPED_BYTES_MAX {
+        while self.skipped_bytes > bytes_max {
             self.purge(self.skipped[0].0);
         }
     }
@@ -125,7 +124,7 @@ impl Journal {
         let mut journal = Self { purged: cursor.varint()?, ..Self::default() };
         for _ in 0..cursor.varint()? {
             let (index, batch, length) = (cursor.varint()?, cursor.count(usize::MAX)?, cursor.count(usize::MAX)?);
-            journal.record_skipped(index, batch, Skipped { bits: cursor.take(length)?.into() });
+            journal.record_skipped(index, batch, Skipped { bits: cursor.take(length)?.into() }, usize::MAX);
         }
         for _ in 0..cursor.count(OLDEST_MAX)? {
             journal.oldest.push_back((cursor.varint()?, cursor.signed()?));
@@ -153,8 +152,8 @@ mod tests {
 
     #[test]
     fn a_full_journal_purges_its_oldest_entries_as_a_whole() {
-        let (mut journal, skipped) = (Journal::default(), Skipped { bits: vec![1; SKIPPED_BYTES_MAX / 10].into() });
-        (0..40).for_each(|at| journal.record_skipped(1 + at as u64 / 2, at % 2, skipped.clone()));
+        let (mut journal, skipped) = (Journal::default(), Skipped { bits: vec![1; 100_000].into() });
+        (0..40).for_each(|at| journal.record_skipped(1 + at as u64 / 2, at % 2, skipped.clone(), 1_000_000));
         assert_eq!([16, 17, 20].map(|index| journal.skipped(index).map(|batches| batches.len())), [None, Some(2), Some(2)]);
         journal.purge(20);
         assert_eq!(journal.skipped_bytes, 0);
