@@ -142,7 +142,8 @@ impl EntryReader {
 
     /// Reads some or all of the samples after [`Self::position`]. Fails if the record of an entry's skipped samples has been purged.
     pub fn read(&mut self, entries: &[AppliedEntry]) -> anyhow::Result<()> {
-        let mut bytes = 0;
+        // The limit can change at any time, so it is read once.
+        let mut bytes_left = capped(READ_BYTES_MAX, 64).max(1);
         self.counted_labels.clear();
         for AppliedEntry { index, batches } in entries {
             assert_eq!(*index, self.read.index + 1, "invariant: remote write reads entries without a gap");
@@ -152,9 +153,9 @@ impl EntryReader {
             for (at, batch) in batches.iter().filter_map(|joined| batch::parts(joined).ok()).flatten().enumerate() {
                 let skipped = skipped.iter().find(|(of, _)| *of == at).map(|(_, skipped)| skipped);
                 if !skipped.is_some_and(Skipped::is_all) {
-                    self.read_batch(batch, skipped, &mut next, &mut bytes)?;
+                    self.read_batch(batch, skipped, &mut next, &mut bytes_left)?;
                 }
-                if bytes >= capped(READ_BYTES_MAX, 64) {
+                if bytes_left == 0 {
                     self.read = next;
                     return Ok(());
                 }
@@ -167,8 +168,8 @@ impl EntryReader {
         Ok(())
     }
 
-    /// Advances `next` and adds to `bytes` what it queues, until that reaches [`READ_BYTES_MAX`].
-    fn read_batch(&mut self, batch: &[u8], skipped: Option<&Skipped>, next: &mut Position, bytes: &mut usize) -> anyhow::Result<()> {
+    /// Advances `next`, and subtracts what it queues from `left`. It stops within the batch only if no bytes are left.
+    fn read_batch(&mut self, batch: &[u8], skipped: Option<&Skipped>, next: &mut Position, left: &mut usize) -> anyhow::Result<()> {
         let (reader, mut columns) = (BatchReader::parse(batch)?, Columns::default());
         reader.decode_into(&mut columns)?;
         // A new series is relabelled at its first sample, because this read may end before that.
@@ -192,13 +193,14 @@ impl EntryReader {
             };
             if let Some((labels, hash)) = outgoing {
                 let histogram: Option<Box<Histogram>> = encoded.map(|encoded| Histogram::decode(encoded).map(Box::new)).transpose()?;
-                *bytes += size_of::<OutgoingSample>() + histogram.as_deref().map_or(0, Histogram::memory_bytes);
+                let mut bytes = size_of::<OutgoingSample>() + histogram.as_deref().map_or(0, Histogram::memory_bytes);
                 let sample = OutgoingSample { labels, time_ms, value, histogram };
                 if self.counted_labels.insert(sample.labels_address()) {
-                    *bytes += label_bytes(&sample.labels);
+                    bytes += label_bytes(&sample.labels);
                 }
                 self.queue.push_back((position, hash, sample));
-                if *bytes >= capped(READ_BYTES_MAX, 64) {
+                *left = left.saturating_sub(bytes);
+                if *left == 0 {
                     break;
                 }
             }
@@ -304,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_of_large_samples_is_read_in_parts_and_each_sample_once() {
+    fn an_entry_of_large_samples_is_read_in_parts_and_each_sample_once_although_the_limit_changes() {
         let engine = Engine::open_in_memory(&MemoryDisk::new(), EngineOptions::default()).expect("an engine");
         engine.set_hash_key(HashKey([7; 16])).expect("a key");
         let shard = engine.open_shard(0).expect("a shard");
@@ -321,6 +323,13 @@ mod tests {
         let entries = [AppliedEntry { index: 1, batches: Some(batches) }];
         let relabeling = Relabeling { external_labels: LabelSet::new(), rules: Vec::new(), sends_histograms: true };
         let (mut reader, mut sent) = (EntryReader::new(shard, relabeling, Position::default()), Vec::new());
+        let (_is_reading, has_ended) = std::sync::mpsc::channel::<()>();
+        std::thread::spawn(move || {
+            while has_ended.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty) {
+                heap::set_scarce(!heap::is_scarce());
+            }
+            heap::set_scarce(false);
+        });
         while reader.position() < Position::after(1) {
             reader.read(&entries).expect("an entry");
             assert!(reader.queued() <= READ_BYTES_MAX / (8 << 10), "{}", reader.queued());
