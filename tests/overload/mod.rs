@@ -12,6 +12,6 @@ mod large_patterns;
 mod caches;
 mod connections;
 mod rule_memory;
-mod stalled_scrapes;
+mod scrape_connections;
 mod unread_answers;
 mod writes;
