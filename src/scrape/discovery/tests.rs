@@ -197,3 +197,18 @@ async fn a_watch_that_ends_at_once_has_failed() {
     };
     wait::until("a second list", LIMIT, look).await.expect("a second list");
 }
+
+#[tokio::test]
+async fn a_full_node_parses_small_answers_and_no_large_ones() {
+    let (address, _) = serve(|line| Some(if line.contains("large") { " ".repeat(1 << 20).leak() } else { "[]" })).await;
+    let client = crate::web_client::WebClient::new(&Default::default());
+    let read = async |path: &str| {
+        let response = client.get_ok(&format!("http://{address}/{path}"), None, Default::default()).await.expect("an answer");
+        super::turns::AnswerReader::new(&address).read(response, usize::MAX).await.is_ok()
+    };
+    assert!(read("large").await);
+    model::heap::set_holder_bytes_max(4 << 20);
+    let fits = [read("small").await, read("large").await];
+    model::heap::set_holder_bytes_max(usize::MAX);
+    assert_eq!(fits, [true, false]);
+}

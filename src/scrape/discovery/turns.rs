@@ -3,10 +3,14 @@
 
 use std::sync::{Arc, LazyLock};
 
+use model::heap;
+
 use crate::fairness::{FairSemaphore, Permit};
 use crate::web_client::answer::{ReadFailure, Response, next_piece};
 
 const SMALL_BYTES: usize = 256 << 10;
+/// About how many times its size an answer takes while it is parsed.
+const PARSED_FACTOR: usize = 10;
 
 /// Shared fairly among servers, so that one that hangs does not hold up the others.
 static LARGE_ANSWERS: LazyLock<Arc<FairSemaphore<String>>> = LazyLock::new(|| FairSemaphore::new(2, usize::MAX));
@@ -39,7 +43,7 @@ impl AnswerReader {
         AnswerReader { server: server.to_owned(), bytes: 0, turn: None }
     }
 
-    /// Reads a whole body. Fails beyond `bytes_max`.
+    /// Reads a whole body. Fails beyond `bytes_max`, or if the node has no memory to parse it.
     pub async fn read(&mut self, mut response: Response, bytes_max: usize) -> Result<Vec<u8>, String> {
         let mut body = Vec::new();
         while let Some(piece) = next_piece(&mut response).await? {
@@ -50,6 +54,9 @@ impl AnswerReader {
             self.hold(body.len()).await;
         }
         self.bytes += body.len();
+        if !heap::may_hold(self.bytes * PARSED_FACTOR, 0) {
+            return Err(format!("this node is too near its memory_limit to parse {} bytes; list fewer targets, or raise it", self.bytes));
+        }
         Ok(body)
     }
 
