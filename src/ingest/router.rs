@@ -54,7 +54,7 @@ pub struct Router {
     limits: Arc<SeriesLimits>,
     retention: Retention,
     metrics: Arc<SelfMetrics>,
-    cache: SeriesCache,
+    cache: Arc<SeriesCache>,
     sent_metadata: SentMetadata,
     hasher: KeyHasher,
 }
@@ -68,7 +68,7 @@ impl Router {
         retention: Retention,
         metrics: Arc<SelfMetrics>,
     ) -> Router {
-        let (cache, sent_metadata) = (SeriesCache::new(settings.series_cache_entries), SentMetadata::new());
+        let (cache, sent_metadata) = (Arc::new(SeriesCache::new(settings.series_cache_entries)), SentMetadata::new());
         Router { node, peers, settings, limits, retention, metrics, cache, sent_metadata, hasher: KeyHasher::random() }
     }
 

@@ -19,11 +19,14 @@ use formats::columns::SampleColumns;
 use storage::labels::{self, HashKey};
 use xxhash_rust::xxh3::xxh3_128_with_secret;
 
+use crate::system::memory_limiter;
 use crate::system::mutex::Mutex;
 
 /// Slots of a fresh table.
 const SLOTS_AT_FIRST: usize = 1 << 14;
 const SLOTS_A_LINE: usize = 4;
+/// Copying a table of this many slots takes tens of milliseconds.
+const LARGE_SLOTS: usize = 1 << 20;
 /// A table needs to grow when more than this share is used.
 const LOAD_FACTOR_MAX: (usize, usize) = (5, 8);
 
@@ -98,7 +101,9 @@ pub struct SeriesCache {
 pub struct SeriesCacheView(arc_swap::Guard<Arc<Table>>);
 
 impl SeriesCache {
+    /// It has about a sixteenth of `memory_limit` at most.
     pub fn new(entries_max: usize) -> SeriesCache {
+        let entries_max = entries_max.min(memory_limiter::limit() / 16 / size_of::<Slot>());
         let slots_max = entries_max.next_power_of_two().max(SLOTS_A_LINE);
         SeriesCache { table: ArcSwap::from_pointee(Table::new(slots_max.min(SLOTS_AT_FIRST), 0)), growing: Mutex::new(()), slots_max }
     }
@@ -121,9 +126,21 @@ impl SeriesCache {
         table.needs_growth() && table.slots() < self.slots_max
     }
 
-    /// Grows the table to fit `living` active series. The other entries are inactive series, and get evicted.
-    pub fn grow_to_fit(&self, living: usize) {
+    /// Grows the table to fit `living` active series. The other entries are inactive series, and get evicted. A large table grows on a
+    /// thread of its own, because that can take seconds.
+    pub fn grow_to_fit(self: &Arc<Self>, living: usize) {
         let enough = (living * LOAD_FACTOR_MAX.1 / LOAD_FACTOR_MAX.0 + 1).next_power_of_two();
+        let slots = self.table.load().slots();
+        if slots < LARGE_SLOTS {
+            self.grow_to(enough);
+        } else if slots < enough && self.growing.try_lock().is_some() {
+            let cache = Arc::clone(self);
+            // If that fails, the next request tries again.
+            _ = std::thread::Builder::new().name("tern-cache".to_owned()).spawn(move || cache.grow_to(enough));
+        }
+    }
+
+    fn grow_to(&self, enough: usize) {
         // Another thread is already growing the table.
         let Some(_growing) = self.growing.try_lock() else { return };
         while self.needs_growth() && self.table.load().slots() < enough {
@@ -277,7 +294,7 @@ mod tests {
 
     #[test]
     fn what_was_inserted_is_found_and_nothing_else() {
-        let cache = SeriesCache::new(1 << 20);
+        let cache = Arc::new(SeriesCache::new(1 << 20));
         // The second round is a sender's next scrape: it restores the entries that were evicted before the table had grown.
         for _ in 0..2 {
             for chunk in 0..100u64 {
@@ -297,7 +314,7 @@ mod tests {
 
     #[test]
     fn dead_series_do_not_make_it_grow() {
-        let cache = SeriesCache::new(1 << 20);
+        let cache = Arc::new(SeriesCache::new(1 << 20));
         for number in 0..100_000 {
             cache.insert([(key(number), location(number))]);
             if cache.needs_growth() {
@@ -309,7 +326,7 @@ mod tests {
 
     #[test]
     fn a_full_cache_keeps_its_bound_and_takes_new_series() {
-        let cache = SeriesCache::new(64);
+        let cache = Arc::new(SeriesCache::new(64));
         cache.grow_to_fit(10_000);
         for number in 0..10_000 {
             cache.insert([(key(number), location(number))]);
@@ -320,7 +337,7 @@ mod tests {
 
     #[test]
     fn clearing_forgets_everything() {
-        let cache = SeriesCache::new(1024);
+        let cache = Arc::new(SeriesCache::new(1024));
         cache.insert([(key(1), location(1))]);
         cache.clear();
         assert_eq!(cache.view().get(key(1)), None);
@@ -328,7 +345,7 @@ mod tests {
 
     #[test]
     fn threads_that_overwrite_each_other_never_show_a_wrong_place() {
-        let cache = SeriesCache::new(4);
+        let cache = Arc::new(SeriesCache::new(4));
         std::thread::scope(|scope| {
             for thread in 0..4u64 {
                 let cache = &cache;
@@ -356,5 +373,18 @@ mod tests {
         assert_ne!(hasher.key(&columns, b"m", 0), other.key(&columns, b"m", 0));
         columns.set_labels(b"m", &[("tenant".to_owned(), "a".to_owned())]).expect("fits");
         assert_eq!(hasher.key(&columns, b"m", 0), other.key(&columns, b"m", 0));
+    }
+
+    #[test]
+    fn a_large_table_grows_too() {
+        let cache = Arc::new(SeriesCache::new(4 * LARGE_SLOTS));
+        let full = Table::new(LARGE_SLOTS, 0);
+        full.used.store(LARGE_SLOTS, Ordering::Relaxed);
+        cache.table.store(Arc::new(full));
+        cache.grow_to_fit(LARGE_SLOTS);
+        while cache.table.load().slots() == LARGE_SLOTS {
+            std::thread::yield_now();
+        }
+        assert_eq!(cache.table.load().slots(), 2 * LARGE_SLOTS);
     }
 }
