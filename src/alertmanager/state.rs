@@ -14,6 +14,7 @@ use alerting::manager::documents::GROUP_UPDATES;
 use alerting::manager::notification::Notification;
 use alerting::manager::routing::NOTIFY_LABEL;
 use alerting::manager::{Batch, Manager, Outcome, STORED_BYTES_MAX, Sender, Setup};
+use model::heap;
 use raft::RateLimitedLog;
 use raft::meta::kv::{Kv, KvChange, TOTAL_BYTES_MAX, VALUE_BYTES_MAX};
 
@@ -332,6 +333,9 @@ impl ManagerState {
             commit.changes.extend(self.changes());
         }
         self.manager.limit_growth(STORE_BYTES_MAX.saturating_sub(bytes));
+        if heap::is_scarce() {
+            self.manager.stop_heavy_growth();
+        }
         self.context.metrics.store_full.add(u64::from(is_full));
         if is_full && self.full_warnings.is_due() {
             tracing::error!("the cluster's store is full; dropping the history of alerts, then alerts of the largest sender; send fewer");

@@ -112,6 +112,11 @@ impl Manager {
         self.alert_quota.set_limit(self.alert_quota.used().saturating_add(free_bytes).min(bytes_max));
     }
 
+    /// For a process that is short of memory: until the next [`Self::limit_growth`], alerts grow only up to a quarter of their quota.
+    pub fn stop_heavy_growth(&mut self) {
+        self.alert_quota.set_limit(self.alert_quota.limit().min(self.alert_quota.used().max(self.limits.alerts / 4)));
+    }
+
     /// For a store that is full: evicts a sixteenth of the alerts by size, from the largest shares. Returns false if there are none.
     pub fn evict_some(&mut self, now_ms: i64) -> bool {
         let before = self.alert_quota.used();

@@ -257,6 +257,23 @@ fn above_a_lowered_limit_an_alert_evicts_only_as_much_as_it_needs_until_others_h
 }
 
 #[test]
+fn without_memory_a_storm_stops_growing_and_other_alerts_are_taken() {
+    let (mut world, alert) = (World::new(CONFIG), |number: usize| json!({"labels": {"n": number.to_string()}}));
+    let mut accepted = |is_scarce: bool, sender: &str, numbers: std::ops::Range<usize>| {
+        world.manager.limit_memory(64 << 20);
+        world.manager.limit_growth(usize::MAX);
+        if is_scarce {
+            world.manager.stop_heavy_growth();
+        }
+        world.call(sender, "POST", "/alerts", &numbers.map(alert).collect()).0 == 200
+    };
+    assert!(accepted(true, "a", 0..100), "a quarter is always free");
+    assert!(!accepted(true, "a", 100..2500));
+    assert!(accepted(true, "b", 9000..9001));
+    assert!(accepted(false, "a", 100..2500));
+}
+
+#[test]
 fn a_notification_that_is_too_large_leaves_out_alerts_of_the_storm() {
     for (varied, label) in [("job", None), ("instance", Some("job")), ("a", Some("instance")), ("instance", Some("alertname"))] {
         let mut world = World::new(CONFIG);
