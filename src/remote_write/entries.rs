@@ -234,12 +234,19 @@ impl EntryReader {
         self.known_bytes <= capped(KNOWN_BYTES_MAX, 32)
     }
 
+    /// Empties the cache. Dropping the result can take tens of milliseconds.
+    pub fn take_cache(&mut self) -> impl Send + use<> {
+        (self.known_bytes, self.misses) = (0, 0);
+        std::mem::take(&mut self.known)
+    }
+
     /// Frees unused capacity. Empties the cache if it no longer fits, or if the shard has removed series since the last call: their labels
     /// count as series while anybody holds them. Blocks on the index.
     pub fn trim(&mut self) {
         let removed = u64::from(self.shard.series_numbered()).saturating_sub(self.shard.series_count());
         if removed > self.removed || !self.cache_fits() {
-            (self.known, self.known_bytes, self.misses, self.removed) = (HashMap::new(), 0, 0, removed);
+            self.removed = removed;
+            drop(self.take_cache());
         }
         self.queue.shrink_to_fit();
         self.counted_labels = HashSet::new();

@@ -179,7 +179,10 @@ impl Sender {
                 let delivered = loop {
                     match memory_limiter::while_it_fits(&mut delivering, || reader.cache_fits()).await {
                         Some(delivered) => break delivered,
-                        None => reader = trimmed(reader).await?,
+                        None => {
+                            let cache = reader.take_cache();
+                            drop(spawn_blocking(move || drop(cache)));
+                        }
                     }
                 };
                 drop(delivering);
