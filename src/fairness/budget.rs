@@ -177,8 +177,9 @@ impl Lease {
     /// Holds `bytes` more. After an error it holds what it held before.
     pub fn grow(&mut self, bytes: usize) -> Result<(), BudgetExceeded> {
         loop {
-            let grown = self.grow_if_free(bytes);
-            if grown.is_ok() || !self.share.budget.take_idle(self.share.of_group().weight(bytes)) {
+            let (grown, budget) = (self.grow_if_free(bytes), &self.share.budget);
+            // Taking others' leases does not help against `memory_limit`, which is measured.
+            if !grown.is_err_and(|refusal| refusal.setting == budget.setting) || !budget.take_idle(self.share.of_group().weight(bytes)) {
                 return grown;
             }
         }
@@ -257,6 +258,11 @@ impl Lease {
 
     pub fn share(&self) -> &Arc<Share> {
         &self.share
+    }
+
+    /// Whether its group weighs more than a quarter of the budget.
+    pub fn is_of_heavy_group(&self) -> bool {
+        self.share.of_group().weight(0) > self.share.budget.bytes_max / 4
     }
 
     /// What all leases of its sender hold.
