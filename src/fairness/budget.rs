@@ -260,9 +260,9 @@ impl Lease {
         &self.share
     }
 
-    /// Whether its group weighs more than a quarter of the budget.
-    pub fn is_of_heavy_group(&self) -> bool {
-        self.share.of_group().weight(0) > self.share.budget.bytes_max / 4
+    /// Whether its group holds more than a quarter of the budget.
+    pub fn is_of_large_group(&self) -> bool {
+        self.share.of_group().bytes() > self.share.budget.bytes_max / 4
     }
 
     /// What all leases of its sender hold.

@@ -314,6 +314,9 @@ mod tests {
 
     #[test]
     fn an_entry_of_large_samples_is_read_in_parts_and_each_sample_once_although_the_limit_changes() {
+        if !crate::system::is_alone_or_run_alone() {
+            return;
+        }
         let engine = Engine::open_in_memory(&MemoryDisk::new(), EngineOptions::default()).expect("an engine");
         engine.set_hash_key(HashKey([7; 16])).expect("a key");
         let shard = engine.open_shard(0).expect("a shard");

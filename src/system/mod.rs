@@ -17,3 +17,7 @@ pub mod blocking;
 pub mod disk_space;
 pub mod inline_pause;
 pub mod uncancellable;
+#[cfg(test)]
+mod own_process;
+#[cfg(test)]
+pub use own_process::is_alone_or_run_alone;

@@ -1,7 +1,7 @@
 //! The scrape pools of all jobs, computed from the configuration and the discovered targets. Every node computes the same pools,
 //! as long as all targets fit into memory.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::ControlFlow;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -65,13 +65,13 @@ struct Held {
 }
 
 impl PoolMemory {
-    /// While memory is scarce, a heavy job or namespace keeps what it has and gets no more; that sets `lacked_memory`.
-    fn admit(&mut self, quota: Arc<Quota>, target: &Target, lacked_memory: &mut Option<Instant>) -> bool {
+    /// While memory is scarce, a large job or namespace gets no target that `is_new`; that sets `lacked_memory`.
+    fn admit(&mut self, quota: Arc<Quota>, target: &Target, is_new: bool, lacked_memory: &mut Option<Instant>) -> bool {
         let held = self.0.entry(Arc::as_ptr(&quota).addr());
         let held = held.or_insert_with(|| Held { lease: quota.targets.member().lease(), _quota: quota, bytes: 0 });
         // Twice, because the next pool is computed beside this one.
         let bytes = held.bytes.max(QUOTA_BYTES) + TARGET_BYTES + 2 * target.bytes();
-        if bytes > held.lease.bytes() && heap::is_scarce() && held.lease.is_of_heavy_group() {
+        if is_new && heap::is_scarce() && held.lease.is_of_large_group() {
             *lacked_memory = Some(Instant::now());
             return false;
         }
@@ -185,7 +185,7 @@ impl PoolUpdates {
             let memory = before.as_ref().map(|pool| std::mem::take(&mut *pool.memory.lock())).unwrap_or_default();
             let (job, quotas, targets) = (Arc::clone(job), Arc::clone(&self.quotas), TargetsBuilder::default());
             let remaining = discovered(Arc::clone(&job), found.clone());
-            let builder = PoolBuilder { job, found, remaining, before, quotas, memory, targets, lacked_memory: None };
+            let builder = PoolBuilder { job, found, remaining, before, quotas, memory, targets, known: None, lacked_memory: None };
             let (threads, metrics) = (Arc::clone(&self.threads), Arc::clone(&self.metrics));
             self.tasks.spawn(async move {
                 let (begin, pool) = (Instant::now(), builder.run(&threads).await);
@@ -218,6 +218,8 @@ struct PoolBuilder {
     quotas: Arc<Quotas>,
     memory: PoolMemory,
     targets: TargetsBuilder,
+    /// The hashes of the targets of `before`, from the first turn on.
+    known: Option<HashSet<u64>>,
     lacked_memory: Option<Instant>,
 }
 
@@ -235,11 +237,13 @@ impl PoolBuilder {
 
     fn take_turn(mut self) -> ControlFlow<Pool, PoolBuilder> {
         let (config, began) = (&self.job.config, Instant::now());
+        let known = self.known.get_or_insert_with(|| self.before.iter().flat_map(|pool| &pool.active).map(|target| target.hash).collect());
         while began.elapsed() < TURN {
             let Some((group, own)) = self.remaining.next() else { return ControlFlow::Break(self.finish()) };
             // Jobs with only static targets have no limit.
             let admit = |target: &Target| {
-                self.found.is_empty() || self.memory.admit(self.quotas.of(config, target), target, &mut self.lacked_memory)
+                self.found.is_empty()
+                    || self.memory.admit(self.quotas.of(config, target), target, !known.contains(&target.hash), &mut self.lacked_memory)
             };
             self.targets.add(config, &group, &own, admit);
         }
@@ -430,10 +434,13 @@ mod tests {
 
     #[tokio::test]
     async fn while_memory_is_scarce_a_large_job_keeps_its_targets_and_gets_further_ones_afterwards() {
+        if !crate::system::is_alone_or_run_alone() {
+            return;
+        }
         let jobs = jobs(&config("scrape_configs: [{job_name: large}, {job_name: small}]"), &[]);
         let found = |counts: [usize; 2]| {
             let groups = |count| TargetGroup {
-                targets: (0..count).map(|port| TargetGroup::target(format!("h:{port}"))).collect(),
+                targets: (0..count).rev().map(|port| TargetGroup::target(format!("h:{port}"))).collect(),
                 ..TargetGroup::default()
             };
             let of_job = |(job, count): (&str, usize)| ((job.to_owned(), 0), Arc::new(PackedGroups::from_iter([groups(count)])));
@@ -446,7 +453,8 @@ mod tests {
         heap::set_scarce(true);
         updates.update(&jobs, &more, wait).await;
         heap::set_scarce(false);
-        assert!(matches!(active(&updates)[..], [390..=400, 50]), "{:?}", active(&updates));
+        assert_eq!(active(&updates), [400, 50]);
+        assert_eq!(updates.pools["large"].active[0].url, "http://h:399/metrics", "the new ones are listed first");
         assert_eq!(updates.update(&jobs, &more, wait).await, 0, "not at once");
         let pool = Arc::get_mut(updates.pools.get_mut("large").expect("a pool")).expect("not shared");
         pool.lacked_memory = pool.lacked_memory.map(|at| at - RETRY_PAUSE);
