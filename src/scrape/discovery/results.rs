@@ -12,6 +12,7 @@ use scraping::target_group::{NAMESPACE, TargetGroup};
 
 use super::packed::{Block, PackedGroups, pack};
 use super::store::{GroupStore, SectionId};
+use super::turns::HAS_PREVIOUS_TARGETS;
 use crate::scrape::metrics::ScrapeMetrics;
 use crate::system::mutex::Mutex;
 
@@ -119,7 +120,7 @@ impl DiscoveryResults {
 
     /// The refresh of a section with a single source. Returns whether it has answered.
     pub async fn ask(&self, asking: impl Future<Output = Result<Vec<Block>, String>>) -> bool {
-        let is_complete = self.set_or_report("", in_time(asking).await);
+        let is_complete = self.set_or_report("", HAS_PREVIOUS_TARGETS.scope(self.groups().is_some(), in_time(asking)).await);
         self.finish(is_complete);
         is_complete
     }
@@ -130,8 +131,9 @@ impl DiscoveryResults {
         F: Future<Output = Result<Vec<Block>, String>>,
     {
         self.remove_sources(|source| !sources.contains(source));
+        let has_previous_targets = self.groups().is_some();
         let refresh = |source: String| {
-            let answer = in_time(ask(source.clone()));
+            let answer = HAS_PREVIOUS_TARGETS.scope(has_previous_targets, in_time(ask(source.clone())));
             async move { self.set_or_report(&source, answer.await.map_err(|error| format!("{source:.512}: {error}"))) }
         };
         let answered: Vec<bool> = futures::stream::iter(sources).map(refresh).buffer_unordered(AT_ONCE).collect().await;

@@ -198,17 +198,26 @@ async fn a_watch_that_ends_at_once_has_failed() {
     wait::until("a second list", LIMIT, look).await.expect("a second list");
 }
 
-#[tokio::test]
-async fn a_full_node_parses_small_answers_and_no_large_ones() {
-    let (address, _) = serve(|line| Some(if line.contains("large") { " ".repeat(1 << 20).leak() } else { "[]" })).await;
-    let client = crate::web_client::WebClient::new(&Default::default());
-    let read = async |path: &str| {
-        let response = client.get_ok(&format!("http://{address}/{path}"), None, Default::default()).await.expect("an answer");
-        super::turns::AnswerReader::new(&address).read(response, usize::MAX).await.is_ok()
-    };
-    assert!(read("large").await);
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_node_parses_a_large_answer_only_for_a_section_without_targets() {
+    if !crate::system::is_alone_or_run_alone() {
+        return;
+    }
+    let (address, requests) = serve(|line| match line.split(' ').nth(1)? {
+        path if path.starts_with("/v1/catalog") => Some(r#"{"s": []}"#),
+        _ => Some(format!(r#"[{{"Node": {{"Address": "new"}}, "Service": {{"Port": 1}}}}]{}"#, " ".repeat(1 << 20)).leak()),
+    })
+    .await;
     model::heap::set_holder_bytes_max(4 << 20);
-    let fits = [read("small").await, read("large").await];
-    model::heap::set_holder_bytes_max(usize::MAX);
-    assert_eq!(fits, [true, false]);
+    let provider = || Provider::Consul(section(&format!("{{server: '{address}', datacenter: d, refresh_interval: 1s}}")));
+    let address_of = |groups: Vec<TargetGroup>| groups[0].targets[0].get("__address__").to_owned();
+    let managers = [manager(), manager()];
+    let with_targets = managers[0].begin(provider(), Some(Arc::new(PackedGroups::from_iter([group("s")]))));
+    // Until its second refresh has begun.
+    while requests.lock().len() < 3 {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    assert_eq!(address_of(groups_when(&with_targets, |groups| !groups.is_empty()).await), "h:1");
+    let without = managers[1].begin(provider(), None);
+    assert_eq!(address_of(groups_when(&without, |groups| !groups.is_empty()).await), "new:1");
 }

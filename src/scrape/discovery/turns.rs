@@ -17,6 +17,11 @@ static LARGE_ANSWERS: LazyLock<Arc<FairSemaphore<String>>> = LazyLock::new(|| Fa
 static PARSERS: LazyLock<Arc<FairSemaphore<String>>> = LazyLock::new(|| FairSemaphore::new(2, usize::MAX));
 static SLOW_BUILDS: LazyLock<Arc<FairSemaphore<String>>> = LazyLock::new(|| FairSemaphore::new(1, usize::MAX));
 
+tokio::task_local! {
+    /// Whether the refresh may fail for lack of memory. The first one of a section may not: no previous targets would stay.
+    pub static HAS_PREVIOUS_TARGETS: bool;
+}
+
 /// Parses an answer or builds targets, once it is the turn of `source`. Meanwhile another thread runs the other sections. `work` must not
 /// wait for anything, and should return groups only when they are packed.
 pub async fn in_turn<T>(source: &str, work: impl FnOnce() -> T) -> T {
@@ -43,7 +48,7 @@ impl AnswerReader {
         AnswerReader { server: server.to_owned(), bytes: 0, turn: None }
     }
 
-    /// Reads a whole body. Fails beyond `bytes_max`, or if the node has no memory to parse it.
+    /// Reads a whole body. Fails beyond `bytes_max`, or if the node has no memory to parse it; see [`HAS_PREVIOUS_TARGETS`].
     pub async fn read(&mut self, mut response: Response, bytes_max: usize) -> Result<Vec<u8>, String> {
         let mut body = Vec::new();
         while let Some(piece) = next_piece(&mut response).await? {
@@ -54,7 +59,7 @@ impl AnswerReader {
             self.hold(body.len()).await;
         }
         self.bytes += body.len();
-        if !heap::may_hold(self.bytes * PARSED_FACTOR, 0) {
+        if HAS_PREVIOUS_TARGETS.try_get().unwrap_or(false) && !heap::may_hold(self.bytes * PARSED_FACTOR, 0) {
             return Err(format!("this node is too near its memory_limit to parse {} bytes; list fewer targets, or raise it", self.bytes));
         }
         Ok(body)
