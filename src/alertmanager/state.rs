@@ -332,10 +332,8 @@ impl ManagerState {
             is_full = true;
             commit.changes.extend(self.changes());
         }
+        self.manager.set_memory_scarce(heap::is_scarce());
         self.manager.limit_growth(STORE_BYTES_MAX.saturating_sub(bytes));
-        if heap::is_scarce() {
-            self.manager.stop_heavy_growth();
-        }
         self.context.metrics.store_full.add(u64::from(is_full));
         if is_full && self.full_warnings.is_due() {
             tracing::error!("the cluster's store is full; dropping the history of alerts, then alerts of the largest sender; send fewer");

@@ -109,12 +109,15 @@ impl Manager {
     /// Limits the quota to what is in use and `free_bytes` more: the free space of the driver's store.
     pub fn limit_growth(&mut self, free_bytes: usize) {
         let bytes_max = self.limits.alerts.max(self.alert_quota.limit().min(self.alert_quota.used()));
+        let bytes_max = bytes_max.min(self.limit_while_scarce.unwrap_or(usize::MAX));
         self.alert_quota.set_limit(self.alert_quota.used().saturating_add(free_bytes).min(bytes_max));
     }
 
-    /// For a process that is short of memory: until the next [`Self::limit_growth`], alerts grow only up to a quarter of their quota.
-    pub fn stop_heavy_growth(&mut self) {
-        self.alert_quota.set_limit(self.alert_quota.limit().min(self.alert_quota.used().max(self.limits.alerts / 4)));
+    /// While memory is scarce, [`Self::limit_growth`] allows a quarter of the quota, or a little more than was in use when that began.
+    /// Without that room, an annotation that grows by one digit would evict another alert.
+    pub fn set_memory_scarce(&mut self, is_scarce: bool) {
+        let limit = (self.alert_quota.used() + self.limits.alerts / 32).max(self.limits.alerts / 4);
+        self.limit_while_scarce = is_scarce.then(|| self.limit_while_scarce.unwrap_or(limit));
     }
 
     /// For a store that is full: evicts a sixteenth of the alerts by size, from the largest shares. Returns false if there are none.

@@ -40,6 +40,8 @@ pub struct Manager {
     pub(super) pending_reload: Option<PendingReload>,
     pub(super) substitutes: Substitutes,
     pub(super) limits: MemoryLimits,
+    /// For alerts; see [`Self::set_memory_scarce`].
+    pub(super) limit_while_scarce: Option<usize>,
     pub(super) alert_quota: Quota<u64>,
     /// Some alerts lack routes or inhibition roles because of the memory limit. They get them when memory is freed.
     pub(super) is_partly_routed: bool,
@@ -78,6 +80,7 @@ impl Manager {
             pending_reload: None,
             substitutes: Substitutes::default(),
             limits: MemoryLimits::LARGEST,
+            limit_while_scarce: None,
             alert_quota: Quota::new(ALERTS_BYTES_MAX),
             is_partly_routed: false,
             silence_quota: Quota::new(SILENCES_BYTES_MAX),

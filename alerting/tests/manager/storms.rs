@@ -261,16 +261,28 @@ fn without_memory_a_storm_stops_growing_and_other_alerts_are_taken() {
     let (mut world, alert) = (World::new(CONFIG), |number: usize| json!({"labels": {"n": number.to_string()}}));
     let mut accepted = |is_scarce: bool, sender: &str, numbers: std::ops::Range<usize>| {
         world.manager.limit_memory(64 << 20);
+        world.manager.set_memory_scarce(is_scarce);
         world.manager.limit_growth(usize::MAX);
-        if is_scarce {
-            world.manager.stop_heavy_growth();
-        }
         world.call(sender, "POST", "/alerts", &numbers.map(alert).collect()).0 == 200
     };
     assert!(accepted(true, "a", 0..100), "a quarter is always free");
     assert!(!accepted(true, "a", 100..2500));
     assert!(accepted(true, "b", 9000..9001));
     assert!(accepted(false, "a", 100..2500));
+}
+
+#[test]
+fn without_memory_an_annotation_that_changes_its_length_evicts_no_alert() {
+    let mut world = World::new(CONFIG);
+    world.manager.limit_memory(64 << 20);
+    post(&mut world, 0..2500, |number| json!({"labels": {"n": number}}));
+    for digits in [1, 9].repeat(20) {
+        let alert = json!([{"labels": {"alertname": "Small"}, "annotations": {"value": "1".repeat(digits)}}]);
+        assert_eq!(world.call("b", "POST", "/alerts", &alert).0, 200);
+        world.manager.set_memory_scarce(true);
+        world.manager.limit_growth(usize::MAX);
+    }
+    assert_eq!(world.manager.group_count(), 2501);
 }
 
 #[test]
