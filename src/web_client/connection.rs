@@ -205,10 +205,11 @@ impl Connection {
         is_ready && self.read_ahead.is_idle()
     }
 
+    /// Whether the pool should drop it.
     pub fn is_closed(&self) -> bool {
         match &self.sender {
             Sender::Http1(sender) => sender.is_closed(),
-            Sender::Http2(sender) => sender.is_closed(),
+            Sender::Http2(sender) => sender.is_closed() || heap::is_scarce(),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Connections that are kept open for the next request, unless memory is scarce.
+//! Connections that are kept open for the next request.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, Weak};
@@ -15,9 +15,11 @@ use crate::system::mutex::Mutex;
 
 /// How long an unused connection stays open, as in Prometheus.
 const IDLE: Duration = Duration::from_secs(300);
+/// The same while memory is scarce. Busy connections stay: hundreds of new ones a second to one address would use up the local ports.
+const IDLE_WHILE_SCARCE: Duration = Duration::from_millis(500);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 /// Shorter than the time after which a full node refuses new series.
-const MEMORY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The most pooled connections to one server. Many targets may share one, such as a blackbox exporter.
 const KEPT_MAX: usize = 64;
 /// The most servers with pooled connections, unless the pool is for scrapes. Redirects and templates can name any number of them.
@@ -72,16 +74,13 @@ impl Pool {
     pub fn take(&self, key: &Key) -> Option<Connection> {
         let mut kept = self.0.lock();
         let connections = kept.connections.get_mut(key)?;
-        connections.retain(|idle| !idle.connection.is_closed() && !heap::is_scarce());
+        connections.retain(|idle| !idle.connection.is_closed());
         let ready = connections.iter().rposition(|idle| idle.connection.is_ready())?;
         Some(connections.remove(ready).connection)
     }
 
     /// Unless `has_any_number_of_servers`, it may close the connections to the server that was used least recently.
     pub fn put(&self, key: Key, connection: Connection, has_any_number_of_servers: bool) {
-        if heap::is_scarce() {
-            return;
-        }
         let is_notification =
             matches!(key.destinations, Destinations::Notifications { .. } | Destinations::NotificationsFromElsewhere { .. });
         let permits = if key.is_elsewhere { Some(&KEPT_FOR_REDIRECTS) } else { is_notification.then_some(&KEPT_FOR_NOTIFICATIONS) };
@@ -115,10 +114,10 @@ async fn sweep(pool: Weak<Mutex<Kept>>) {
                 tokio::time::sleep(MEMORY_CHECK_INTERVAL).await;
             }
         };
-        let is_scarce = tokio::time::timeout(SWEEP_INTERVAL, scarce).await.is_ok();
+        let idle_max = tokio::time::timeout(SWEEP_INTERVAL, scarce).await.map_or(IDLE, |()| IDLE_WHILE_SCARCE);
         let Some(pool) = pool.upgrade() else { return };
         pool.lock().connections.retain(|_, connections| {
-            connections.retain(|idle| !is_scarce && !idle.connection.is_closed() && idle.used.elapsed() < IDLE);
+            connections.retain(|idle| !idle.connection.is_closed() && idle.used.elapsed() < idle_max);
             !connections.is_empty()
         });
     }
