@@ -192,7 +192,7 @@ ingest:
   # Samples further in the future than this are rejected.
   future_limit: 10m
   # Maximum number of series ids that this node caches, so that labels need not be sorted and hashed again. The cache grows with the active
-  # series, by about 32 bytes each, up to about a sixteenth of memory_limit.
+  # series, by about 32 bytes each, up to a sixteenth of memory_limit.
   series_cache_entries: 32000000
   # Maximum number of series with samples today in the cluster. Beyond it new series are rejected, except `up`, `scrape_…` and `ALERTS`;
   # existing series are unaffected. 0: no limit.

@@ -174,8 +174,10 @@ impl Router {
         memory: &WriteMemory,
     ) -> Result<Vec<ShardBatch>, OverBudget> {
         self.metrics.ingest.unknown_series_retries.add(1);
-        self.cache.clear();
-        storage::block_in_place(|| routed.encode_with_labels(shard, conflicts, memory))
+        storage::block_in_place(|| {
+            self.cache.clear();
+            routed.encode_with_labels(shard, conflicts, memory)
+        })
     }
 
     /// Caches the metadata and the new series ids of a committed request.

@@ -101,10 +101,10 @@ pub struct SeriesCache {
 pub struct SeriesCacheView(arc_swap::Guard<Arc<Table>>);
 
 impl SeriesCache {
-    /// It has about a sixteenth of `memory_limit` at most.
+    /// It has a sixteenth of `memory_limit` at most, and half as much again while it grows.
     pub fn new(entries_max: usize) -> SeriesCache {
-        let entries_max = entries_max.min(memory_limiter::limit() / 16 / size_of::<Slot>());
-        let slots_max = entries_max.next_power_of_two().max(SLOTS_A_LINE);
+        let slots_in_memory = 1 << (memory_limiter::limit() / 16 / size_of::<Slot>()).max(1).ilog2();
+        let slots_max = entries_max.next_power_of_two().min(slots_in_memory).max(SLOTS_A_LINE);
         SeriesCache { table: ArcSwap::from_pointee(Table::new(slots_max.min(SLOTS_AT_FIRST), 0)), growing: Mutex::new(()), slots_max }
     }
 
@@ -148,7 +148,7 @@ impl SeriesCache {
         }
     }
 
-    /// Forgets all series ids.
+    /// Forgets all series ids. Blocks while the table grows.
     pub fn clear(&self) {
         let _growing = self.growing.lock();
         self.table.store(Arc::new(Table::new(self.slots_max.min(SLOTS_AT_FIRST), self.table.load().generation.wrapping_add(1))));
