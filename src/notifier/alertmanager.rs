@@ -153,7 +153,8 @@ mod tests {
 
     /// Answers like a proxy with nginx's default limit for bodies, and repeats the request's headers.
     async fn serve_up_to_a_mebibyte(listener: TcpListener) {
-        let answer = async |request: hyper::Request<Incoming>| {
+        // With an async closure, rustc 1.100.1 panics in incremental builds.
+        let answer = |request: hyper::Request<Incoming>| async move {
             let headers = format!("{:?}", request.headers());
             let bytes = request.into_body().collect().await.expect("a body").to_bytes().len();
             hyper::Response::builder().status(if bytes > 1 << 20 { 413 } else { 200 }).body(headers)
