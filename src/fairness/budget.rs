@@ -260,11 +260,6 @@ impl Lease {
         &self.share
     }
 
-    /// Whether its group holds more than a quarter of the budget.
-    pub fn is_of_large_group(&self) -> bool {
-        self.share.of_group().bytes() > self.share.budget.bytes_max / 4
-    }
-
     /// What all leases of its sender hold.
     pub fn sender_bytes(&self) -> usize {
         self.share.used.bytes()
@@ -359,6 +354,19 @@ mod tests {
         let mut waiting = Vec::from_iter(stalled.iter_mut().map(|lease| Box::pin(lease.while_idle(std::future::pending::<()>()))));
         assert!(waiting.iter_mut().all(|wait| wait.now_or_never().is_none()));
         assert!(budget.share().member().lease().grow(80 * MIB).is_ok());
+    }
+
+    #[tokio::test]
+    async fn no_idle_lease_is_taken_for_one_that_memory_limit_refuses() {
+        if !crate::system::is_alone_or_run_alone() {
+            return;
+        }
+        let budget = FairBudget::new(256 * MIB, "setting");
+        let mut stalled = filled(&budget.share().member());
+        let mut waiting = Box::pin(stalled.while_idle(std::future::pending::<()>()));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        heap::set_holder_bytes_max(MIB);
+        assert!(budget.share().member().lease().grow(80 * MIB).is_err() && budget.used() == 192 * MIB);
     }
 
     #[tokio::test]

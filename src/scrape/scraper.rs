@@ -146,7 +146,7 @@ impl Scraper {
             tokio::select! {
                 () = tokio::time::sleep(TIME_POLL_INTERVAL), if known.is_none() => {}
                 () = self.cluster_targets.changed.notified() => {}
-                () = updates.next_change() => known = None,
+                () = updates.next_done() => known = None,
                 changed = meta.changed() => if changed.is_err() { return },
             }
         }

@@ -1,12 +1,11 @@
 //! The scrape pools of all jobs, computed from the configuration and the discovered targets. Every node computes the same pools,
 //! as long as all targets fit into memory.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::ControlFlow;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use model::heap;
 use model::labels::LabelSet;
 use scraping::prometheus_config::Config;
 use scraping::scrape_target::{Target, TargetsBuilder, discovered_labels};
@@ -23,7 +22,7 @@ use crate::scrape::scrape_loop::request::Job;
 use crate::system::blocking::spawn_blocking;
 use crate::system::mutex::Mutex;
 
-/// The pause before a pool is computed again after a panic, or after a lack of memory.
+/// The pause before a pool is computed again after a panic.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// Jobs take turns of this length on this many threads.
 const TURN: Duration = Duration::from_millis(20);
@@ -47,8 +46,6 @@ pub struct Pool {
     pub skipped_count: usize,
     /// What all pools held when this one was done. With less, skipped targets may fit.
     node_bytes: usize,
-    /// When it last skipped a target while the node was short of memory.
-    lacked_memory: Option<Instant>,
     /// The job's next pool takes it over, so that no other job can take it in between.
     memory: Mutex<PoolMemory>,
 }
@@ -65,16 +62,11 @@ struct Held {
 }
 
 impl PoolMemory {
-    /// While memory is scarce, a large job or namespace gets no target that `is_new`; that sets `lacked_memory`.
-    fn admit(&mut self, quota: Arc<Quota>, target: &Target, is_new: bool, lacked_memory: &mut Option<Instant>) -> bool {
+    fn admit(&mut self, quota: Arc<Quota>, target: &Target) -> bool {
         let held = self.0.entry(Arc::as_ptr(&quota).addr());
         let held = held.or_insert_with(|| Held { lease: quota.targets.member().lease(), _quota: quota, bytes: 0 });
         // Twice, because the next pool is computed beside this one.
         let bytes = held.bytes.max(QUOTA_BYTES) + TARGET_BYTES + 2 * target.bytes();
-        if is_new && heap::is_scarce() && held.lease.is_of_large_group() {
-            *lacked_memory = Some(Instant::now());
-            return false;
-        }
         held.lease.resize(bytes.max(held.lease.bytes())).map(|()| held.bytes = bytes).is_ok()
     }
 
@@ -121,7 +113,7 @@ impl PoolUpdates {
     }
 
     /// Recomputes the pools whose inputs have changed, and returns their number. Those that are not done within `wait` stay as they were
-    /// until [`Self::next_change`].
+    /// until [`Self::next_done`].
     pub async fn update(&mut self, jobs: &[Arc<Job>], found: &FoundGroups, wait: Duration) -> usize {
         let started = self.start_outdated(jobs, found);
         let waiting = async {
@@ -140,23 +132,8 @@ impl PoolUpdates {
         started.len() + self.start_outdated(jobs, found).len()
     }
 
-    /// Returns when a task has ended, or when there is memory for skipped targets; then call [`Self::update`]. It is cancel safe.
-    pub async fn next_change(&mut self) {
-        let lacking = self.pools.iter().filter(|(name, pool)| pool.lacked_memory.is_some() && !self.running.contains(*name));
-        let lacking = Vec::from_iter(lacking.map(|(_, pool)| Arc::clone(pool)));
-        let memory = async {
-            while !lacking.iter().any(|pool| pool.has_memory_again()) {
-                tokio::time::sleep(RETRY_PAUSE / 10).await;
-            }
-        };
-        tokio::select! {
-            () = self.next_done() => {}
-            () = memory, if !lacking.is_empty() => {}
-        }
-    }
-
-    /// Returns when a task has ended. It is cancel safe.
-    async fn next_done(&mut self) {
+    /// Returns when a task has ended; then call [`Self::update`]. It is cancel safe.
+    pub async fn next_done(&mut self) {
         let Some(Ok((name, pool))) = self.tasks.join_next().await else { return std::future::pending().await };
         self.running.remove(&name);
         self.pools.extend(pool.map(|pool| (name, Arc::new(pool))));
@@ -171,7 +148,7 @@ impl PoolUpdates {
             let found: Vec<_> = of_job.map(|((_, section), groups)| (*section, Arc::clone(groups))).collect();
             let is_same = |pool: &Arc<Pool>| {
                 let same_groups = |(one, other): (&(u32, Arc<_>), &(u32, Arc<_>))| one.0 == other.0 && Arc::ptr_eq(&one.1, &other.1);
-                let may_grow = pool.has_memory_again() || (pool.skipped_count > 0 && self.quotas.targets.used() < pool.node_bytes);
+                let may_grow = pool.skipped_count > 0 && self.quotas.targets.used() < pool.node_bytes;
                 !may_grow
                     && Arc::ptr_eq(&pool.job, job)
                     && pool.found.len() == found.len()
@@ -185,7 +162,7 @@ impl PoolUpdates {
             let memory = before.as_ref().map(|pool| std::mem::take(&mut *pool.memory.lock())).unwrap_or_default();
             let (job, quotas, targets) = (Arc::clone(job), Arc::clone(&self.quotas), TargetsBuilder::default());
             let remaining = discovered(Arc::clone(&job), found.clone());
-            let builder = PoolBuilder { job, found, remaining, before, quotas, memory, targets, known: None, lacked_memory: None };
+            let builder = PoolBuilder { job, found, remaining, before, quotas, memory, targets };
             let (threads, metrics) = (Arc::clone(&self.threads), Arc::clone(&self.metrics));
             self.tasks.spawn(async move {
                 let (begin, pool) = (Instant::now(), builder.run(&threads).await);
@@ -218,9 +195,6 @@ struct PoolBuilder {
     quotas: Arc<Quotas>,
     memory: PoolMemory,
     targets: TargetsBuilder,
-    /// The hashes of the targets of `before`, from the first turn on.
-    known: Option<HashSet<u64>>,
-    lacked_memory: Option<Instant>,
 }
 
 impl PoolBuilder {
@@ -237,21 +211,17 @@ impl PoolBuilder {
 
     fn take_turn(mut self) -> ControlFlow<Pool, PoolBuilder> {
         let (config, began) = (&self.job.config, Instant::now());
-        let known = self.known.get_or_insert_with(|| self.before.iter().flat_map(|pool| &pool.active).map(|target| target.hash).collect());
         while began.elapsed() < TURN {
             let Some((group, own)) = self.remaining.next() else { return ControlFlow::Break(self.finish()) };
             // Jobs with only static targets have no limit.
-            let admit = |target: &Target| {
-                self.found.is_empty()
-                    || self.memory.admit(self.quotas.of(config, target), target, !known.contains(&target.hash), &mut self.lacked_memory)
-            };
+            let admit = |target: &Target| self.found.is_empty() || self.memory.admit(self.quotas.of(config, target), target);
             self.targets.add(config, &group, &own, admit);
         }
         ControlFlow::Continue(self)
     }
 
     fn finish(self) -> Pool {
-        let PoolBuilder { job, found, before, quotas, mut memory, targets, lacked_memory, .. } = self;
+        let PoolBuilder { job, found, before, quotas, mut memory, targets, .. } = self;
         let targets = targets.finish(&job.config);
         memory.finish();
         let (name, failed, skipped) = (&job.config.job_name, targets.failed_count, targets.skipped_count);
@@ -262,7 +232,7 @@ impl PoolBuilder {
             tracing::warn!(
                 job = name,
                 skipped,
-                "too many targets, so some are not scraped; drop some, or raise scraping.discovery_bytes_max or memory_limit"
+                "too many targets, so some are not scraped; drop some or raise scraping.discovery_bytes_max"
             );
         }
         let exceeds_limit = targets.exceed_limit(&job.config);
@@ -283,17 +253,12 @@ impl PoolBuilder {
             exceeds_limit,
             skipped_count: skipped,
             node_bytes: quotas.targets.used(),
-            lacked_memory,
             memory: Mutex::new(memory),
         }
     }
 }
 
 impl Pool {
-    fn has_memory_again(&self) -> bool {
-        self.lacked_memory.is_some_and(|at| at.elapsed() > RETRY_PAUSE) && !heap::is_scarce()
-    }
-
     /// The active targets with their discovered labels.
     pub fn active_as_discovered(&self) -> impl Iterator<Item = (Weak<Target>, LabelSet)> + use<> {
         Vec::from_iter(self.active.iter().map(Arc::downgrade)).into_iter().zip(self.labels_at(self.indexes.clone()))
@@ -430,37 +395,6 @@ mod tests {
         updates.update(&jobs, &FoundGroups::from([many.clone()]), Duration::from_secs(600)).await;
         updates.update(&jobs, &FoundGroups::from([many, found("b", 100)]), Duration::from_secs(600)).await;
         assert_eq!((updates.pools["a"].skipped_count > 0, updates.pools["b"].skipped_count), (true, 0));
-    }
-
-    #[tokio::test]
-    async fn while_memory_is_scarce_a_large_job_keeps_its_targets_and_gets_further_ones_afterwards() {
-        if !crate::system::is_alone_or_run_alone() {
-            return;
-        }
-        let jobs = jobs(&config("scrape_configs: [{job_name: large}, {job_name: small}]"), &[]);
-        let found = |counts: [usize; 2]| {
-            let groups = |count| TargetGroup {
-                targets: (0..count).rev().map(|port| TargetGroup::target(format!("h:{port}"))).collect(),
-                ..TargetGroup::default()
-            };
-            let of_job = |(job, count): (&str, usize)| ((job.to_owned(), 0), Arc::new(PackedGroups::from_iter([groups(count)])));
-            FoundGroups::from_iter(["large", "small"].into_iter().zip(counts).map(of_job))
-        };
-        let mut updates = new_updates();
-        let (wait, more) = (Duration::from_secs(600), found([500, 50]));
-        let active = |updates: &PoolUpdates| Vec::from_iter(updates.pools.values().map(|pool| pool.active.len()));
-        updates.update(&jobs, &found([400, 0]), wait).await;
-        heap::set_scarce(true);
-        updates.update(&jobs, &more, wait).await;
-        heap::set_scarce(false);
-        assert_eq!(active(&updates), [400, 50]);
-        assert_eq!(updates.pools["large"].active[0].url, "http://h:399/metrics", "the new ones are listed first");
-        assert_eq!(updates.update(&jobs, &more, wait).await, 0, "not at once");
-        let pool = Arc::get_mut(updates.pools.get_mut("large").expect("a pool")).expect("not shared");
-        pool.lacked_memory = pool.lacked_memory.map(|at| at - RETRY_PAUSE);
-        updates.next_change().await;
-        updates.update(&jobs, &more, wait).await;
-        assert_eq!(active(&updates), [500, 50]);
     }
 
     #[tokio::test]
