@@ -202,8 +202,9 @@ ingest:
   new_series_max: 0
   # Maximum memory for the series of a node and their labels, including those that get no more samples. Beyond it new series are rejected
   # in the same way, until series expire or are deleted. 0: a third of memory_limit. Scrape caches may take
-  # half as much again, or scraping.bytes_in_flight_max if that is more. `up` and ALERTS have a reserve of a quarter more. A series that
-  # has expired or was deleted still counts 20 bytes. A shard may have 8/7 of an equal part.
+  # half as much again, or scraping.bytes_in_flight_max if that is more. A reserve of a quarter more is for `up`, ALERTS and
+  # a few new series of each sender; see limits.md. A series that has expired or was deleted still counts 20 bytes.
+  # A shard may have 8/7 of an equal part.
   series_bytes_max: 0
   # Maximum number of series with samples today that match a selector. Series that were created today with older samples count too,
   # so raise it for a backfill or a restore. A count that takes over 5 ms is reused for 50 times as long, so such a limit is approximate.

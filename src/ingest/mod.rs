@@ -4,10 +4,11 @@
 //! the caller passes in), route ([`router`]: shards, series ids, batches) and commit ([`committer`]: the shards' logs).
 
 pub mod budget;
-pub mod series_limit;
 pub mod bounds;
 pub mod refusals;
 pub mod origin;
+mod series_reserve;
+pub mod series_limit;
 pub mod refusal_log;
 mod shard_encoder;
 pub mod write_report;

@@ -50,6 +50,8 @@ pub struct Origin {
     pub protocol: Protocol,
     /// The client whose share of the node's resources the write uses.
     pub client: Client,
+    /// Stands for whoever chooses its series: a remote client, a job or namespace, or a kind of the node's own work.
+    sender_id: u64,
     /// The user agent of a request; the full name of a target or rule.
     name: String,
     /// The time and message of the last rejection.
@@ -58,7 +60,13 @@ pub struct Origin {
 
 impl Origin {
     pub fn new(protocol: Protocol, client: Client, name: String) -> Origin {
-        Origin { protocol, client, name, last_refusal: Mutex::default() }
+        let sender_id = if client == Client::Node { protocol as u64 } else { client.id() };
+        Origin { protocol, client, sender_id, name, last_refusal: Mutex::default() }
+    }
+
+    /// A target of the job or namespace with this random number.
+    pub fn of_target(job: u64, name: String) -> Origin {
+        Origin { sender_id: job, ..Origin::new(Protocol::Scrape, Client::Node, name) }
     }
 
     /// A readable name: `user agent at 10.0.0.7 (vmagent)`, or the target or rule.
@@ -92,12 +100,19 @@ pub struct Origins {
     starts: Vec<usize>,
     /// If it is not that of the first origin.
     client: Option<Client>,
+    /// Of the series without an origin.
+    sender_id: Option<u64>,
 }
 
 impl Origins {
     /// For a write that uses this client's share, whatever origins are added.
     pub fn of(client: Client) -> Origins {
         Origins { client: Some(client), ..Origins::default() }
+    }
+
+    /// For samples of rules whose rejections are not recorded.
+    pub fn of_rules() -> Origins {
+        Origins { sender_id: Some(Protocol::Rule as u64), ..Origins::default() }
     }
 
     /// Assigns the series from `first_series` on to `origin`. Decoder rejections and conflicts are attributed to the first origin.
@@ -117,6 +132,12 @@ impl Origins {
     /// The index of the first series of each part after the first.
     pub fn part_starts(&self) -> Vec<usize> {
         self.starts.clone()
+    }
+
+    /// Stands for the sender of the series with this index. `None` for stale markers and for what is written again.
+    pub fn sender_id(&self, series: usize) -> Option<u64> {
+        let part = self.starts.partition_point(|start| *start <= series);
+        self.origins.get(part).map(|origin| origin.sender_id).or(self.sender_id)
     }
 
     /// The client whose share of the node's resources the write uses.

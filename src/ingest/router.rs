@@ -19,6 +19,7 @@ use crate::clock;
 use crate::config::{BySelector, IngestSettings};
 use crate::ingest::bounds::Bounds;
 use crate::ingest::budget::{OverBudget, WriteMemory};
+use crate::ingest::origin::Origins;
 use crate::ingest::series_limit::{OVER_LIMIT, SeriesLimits};
 use crate::ingest::shard_encoder::ShardBatch;
 use crate::ingest::topology::Topology;
@@ -77,15 +78,14 @@ impl Router {
     }
 
     /// Finds the shard of each series, and its id if the cache or a local replica has it. `body` is what the columns point into,
-    /// `part_starts` the first series of each sender, and `may_be_ha_pair` whether a sender may be one of an HA pair. The request's memory is
-    /// counted in `memory`.
+    /// and `may_be_ha_pair` whether a sender may be one of an HA pair. The request's memory is counted in `memory`.
     ///
     /// Errors: the budget is used up, or the request turns out to be malformed.
     pub fn route(
         &self,
         (mut columns, body): (SampleColumns, Bytes),
         topology: Topology,
-        part_starts: Vec<usize>,
+        origins: &Arc<Origins>,
         may_be_ha_pair: bool,
         memory: &WriteMemory,
     ) -> Result<Routed, WriteFailure> {
@@ -97,11 +97,11 @@ impl Router {
         dedup.inspect(|dedup| columns.leave_out(Arc::clone(&dedup.label)));
         let bounds = Bounds::now(self.retention.longest, &self.settings);
         let mut routed = Routed::new(columns, body, topology, bounds, &self.cache, &self.hasher)?;
-        routed.begin_refusals(part_starts);
+        routed.begin_refusals(origins.part_starts());
         dedup.inspect(|dedup| routed.find_ha_replicas(dedup.interval));
         // A request that was decoded again may need more.
         memory.resize(needed(routed.columns()))?;
-        routed.is_reserve_used_up = routed.cache_misses() > 0 && self.limits.is_reserve_used_up(&self.node);
+        routed.reserve = (routed.cache_misses() > 0).then(|| self.limits.reserve(&self.node, topology.shards, origins));
         routed.resolve(&self.cache, memory, |shard, hashes, ids| {
             self.node
                 .replica_for_lookups(shard)

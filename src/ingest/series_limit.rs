@@ -11,6 +11,8 @@ use storage::{Shard, UNKNOWN_SERIES};
 
 use crate::clock;
 use crate::config::{BySelector, SeriesLimitSettings};
+use crate::ingest::origin::Origins;
+use crate::ingest::series_reserve::{Allowances, Reserve};
 use crate::system::cpu_time::CpuTimer;
 use crate::system::memory_limiter;
 use crate::system::mutex::Mutex;
@@ -18,8 +20,10 @@ use crate::system::mutex::Mutex;
 /// The id that marks a new series beyond the limits. No shard has this many series.
 pub const OVER_LIMIT: SeriesId = UNKNOWN_SERIES - 1;
 
-/// See [`SeriesLimits::is_reserve_used_up`].
+/// The [`Reserve`] is `ingest.series_bytes_max` divided by this.
 const RESERVE_DIVISOR: usize = 4;
+/// A sender's allowance is `ingest.series_bytes_max`, or its default if that is less, divided by this.
+const ALLOWANCE_DIVISOR: usize = 64;
 /// A series with a sample within this time is active. The time is widened to the UTC days that it touches.
 const ACTIVE_WINDOW_MS: i64 = 3_600_000;
 /// A selector's count that takes more CPU time is not repeated for each write.
@@ -58,33 +62,24 @@ impl SlowCounts {
 /// The series limits. Each shard gets an equal share of each, because series are spread evenly.
 pub struct SeriesLimits {
     slow_counts: SlowCounts,
+    allowances: Arc<Allowances>,
     settings: SeriesLimitSettings,
 }
 
 impl SeriesLimits {
     pub fn new(settings: SeriesLimitSettings) -> SeriesLimits {
-        SeriesLimits { slow_counts: SlowCounts::default(), settings }
+        let allowance = memory_limiter::capped(settings.series_bytes_max, 3) / ALLOWANCE_DIVISOR;
+        SeriesLimits { slow_counts: SlowCounts::default(), allowances: Arc::new(Allowances::new(allowance)), settings }
     }
 
     /// Fills `ids` with the ids of a shard's series, in the order of `hashes`: [`UNKNOWN_SERIES`] for a new series, [`OVER_LIMIT`] for one
     /// beyond the cluster-wide limits.
     pub fn look_up(&self, node: &Node, replica: &Shard, shards: u32, hashes: &[SeriesHash], ids: &mut Vec<SeriesId>) {
         replica.lookup(hashes, ids);
-        let SeriesLimitSettings { series_max, new_series_max, .. } = self.settings;
         if !ids.contains(&UNKNOWN_SERIES) {
             return;
         }
-        let share = |limit| share_of(limit, shards);
-        let now_ms = clock::now_ms();
-        let mut remaining = if self.excess_bytes(node).is_none() { usize::MAX } else { 0 };
-        if series_max > 0 {
-            remaining = remaining.min(share(series_max).saturating_sub(replica.count(&[], now_ms - ACTIVE_WINDOW_MS, now_ms) as usize));
-        }
-        if new_series_max > 0
-            && let Some(new_series) = replica.new_series_count(now_ms)
-        {
-            remaining = remaining.min(share(new_series_max).saturating_sub(new_series as usize));
-        }
+        let remaining = if self.excess_bytes(node).is_none() { self.remaining_count(replica, shards) } else { 0 };
         if remaining >= ids.len() {
             return;
         }
@@ -99,16 +94,40 @@ impl SeriesLimits {
         }
     }
 
+    /// How many more series the cluster-wide limits on their number allow in a shard.
+    fn remaining_count(&self, replica: &Shard, shards: u32) -> usize {
+        let SeriesLimitSettings { series_max, new_series_max, .. } = self.settings;
+        let (share, now_ms, mut remaining) = (|limit| share_of(limit, shards), clock::now_ms(), usize::MAX);
+        if series_max > 0 {
+            remaining = share(series_max).saturating_sub(replica.count(&[], now_ms - ACTIVE_WINDOW_MS, now_ms) as usize);
+        }
+        if new_series_max > 0
+            && let Some(new_series) = replica.new_series_count(now_ms)
+        {
+            remaining = remaining.min(share(new_series_max).saturating_sub(new_series as usize));
+        }
+        remaining
+    }
+
     /// By how much this node's series exceed `ingest.series_bytes_max`; `None` while they are within it. A node that
     /// [`memory_limiter::is_exhausted`] has reached it, whatever they are estimated to take.
     pub fn excess_bytes(&self, node: &Node) -> Option<usize> {
         node.series_bytes().checked_sub(self.settings.series_bytes_max).or(memory_limiter::is_exhausted().then_some(0))
     }
 
-    /// Whether this node's series exceed `ingest.series_bytes_max` by more than a quarter, which is the reserve for series that are exempt
-    /// from the limits.
-    pub fn is_reserve_used_up(&self, node: &Node) -> bool {
-        self.excess_bytes(node).is_some_and(|excess| excess > self.settings.series_bytes_max / RESERVE_DIVISOR)
+    /// The reserve for a write. A shard without a local replica is assumed to be as full as a local one.
+    pub fn reserve(&self, node: &Node, shards: u32, origins: &Arc<Origins>) -> Reserve {
+        let excess = self.excess_bytes(node);
+        let of_series = excess.unwrap_or(0) as f64 / (self.settings.series_bytes_max / RESERVE_DIVISOR).max(1) as f64;
+        let used = match (memory_limiter::is_above_hard_limit(), memory_limiter::is_exhausted()) {
+            (true, _) => 1.0,
+            (_, true) => of_series.max(Reserve::USED_WHEN_EXHAUSTED),
+            _ => of_series,
+        };
+        // A node with room cannot tell which limit another node has reached.
+        let replicas = (0..shards).filter_map(|shard| excess.and_then(|_| node.replica(shard)));
+        let remaining_count = replicas.map(|replica| self.remaining_count(&replica, shards)).min().unwrap_or(0);
+        Reserve { allowances: Arc::clone(&self.allowances), origins: Arc::clone(origins), used, remaining_count }
     }
 
     /// Whether there are limits by selector.

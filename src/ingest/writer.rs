@@ -209,8 +209,7 @@ impl Writer {
         let had_series_memory = self.committer.has_series_memory();
 
         // Decode and route, as one job.
-        let (writer, topology, client, part_starts) =
-            (Arc::clone(self), Topology::of(&self.node)?, origins.client(), origins.part_starts());
+        let (writer, topology, client, senders) = (Arc::clone(self), Topology::of(&self.node)?, origins.client(), Arc::clone(origins));
         let parser = self.parsers.choose(client, &body, rules.has_linear_cost);
         let RawBody { bytes: body, encoding, claimed_bytes, reservation } = body;
         let mut reservation = reservation.unwrap_or_else(|| self.budget.reservation(client.clone()));
@@ -222,7 +221,7 @@ impl Writer {
             let body = writer.decompress(body, encoding.as_deref(), &mut reservation)?;
             let memory = WriteMemory::new(reservation, body.len());
             let decoded = writer.decode(body, &memory, parse).inspect(|_| writer.metrics.ingest.parse.observe_since(start));
-            let routed = decoded.and_then(|decoded| writer.router.route(decoded, topology, part_starts, rules.may_be_ha_pair, &memory));
+            let routed = decoded.and_then(|decoded| writer.router.route(decoded, topology, &senders, rules.may_be_ha_pair, &memory));
             // If memory was refused, return a retryable error, whatever the decoder returned.
             memory.check()?;
             Ok((routed?, memory))

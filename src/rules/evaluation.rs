@@ -360,7 +360,7 @@ impl Evaluator {
         let origin = rule.map(|name| Arc::new(Origin::new(Protocol::Rule, Client::Node, format!("rule {name}"))));
         let give_up = Instant::now() + RETRY_TIMEOUT;
         loop {
-            let (samples, origins) = (Arc::clone(&samples), origin.as_ref().map(Origins::from).unwrap_or_default());
+            let (samples, origins) = (Arc::clone(&samples), origin.as_ref().map_or_else(Origins::of_rules, Origins::from));
             let written = match !usage.writes_alone() && origin.is_none() {
                 true => usage.write(&self.write_slots, bytes, self.samples.write(samples)).await,
                 false => usage.write(&self.write_slots, bytes, self.samples.write_alone(samples, origins)).await,

@@ -90,7 +90,7 @@ impl SampleWriter {
         let part = Part::of(&samples, 0);
         if part.bytes > BATCH_BYTES {
             // A large write would delay the other groups.
-            return self.write_alone(samples, Origins::default()).await;
+            return self.write_alone(samples, Origins::of_rules()).await;
         }
         let bytes = part.bytes;
         self.batcher.submit(part, bytes).await.unwrap_or_else(|| Err(WriteFailure::Unavailable("the write was aborted".to_owned())))
@@ -122,11 +122,11 @@ impl SampleWriter {
 }
 
 async fn write_together(writer: Arc<Writer>, parts: Vec<Part>) -> Vec<Written> {
-    match write(&writer, Origins::default(), parts.clone()).await {
+    match write(&writer, Origins::of_rules(), parts.clone()).await {
         Ok(None) => parts.iter().map(|_| Ok(None)).collect(),
         Err(WriteFailure::Unavailable(error)) => parts.iter().map(|_| Err(WriteFailure::Unavailable(error.clone()))).collect(),
         // Separate writes show which part is at fault. Writing the others again is harmless.
-        _ => join_all(parts.into_iter().map(|part| write(&writer, Origins::default(), vec![part]))).await,
+        _ => join_all(parts.into_iter().map(|part| write(&writer, Origins::of_rules(), vec![part]))).await,
     }
 }
 

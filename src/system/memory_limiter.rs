@@ -14,7 +14,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use model::heap;
@@ -37,6 +37,7 @@ const ENDING_TIME: Duration = Duration::from_secs(3);
 
 static LIMIT: OnceLock<usize> = OnceLock::new();
 static IS_EXHAUSTED: AtomicBool = AtomicBool::new(false);
+static USED_WITHOUT_READS: AtomicUsize = AtomicUsize::new(0);
 static MUST_END_READS: AtomicBool = AtomicBool::new(false);
 /// Notified every [`RECHECK_INTERVAL`] while the process is above the soft limit.
 static ABOVE_SOFT_LIMIT: Notify = Notify::const_new();
@@ -61,6 +62,11 @@ pub fn cores() -> usize {
 /// above the hard limit.
 pub fn is_exhausted() -> bool {
     IS_EXHAUSTED.load(Ordering::Relaxed)
+}
+
+/// Whether the process is above the hard limit even without its reads. Then no series is exempt from [`is_exhausted`].
+pub fn is_above_hard_limit() -> bool {
+    USED_WITHOUT_READS.load(Ordering::Relaxed) > hard_limit(limit())
 }
 
 /// Whether reads that wait for their client must end, because the process needs their memory.
@@ -107,7 +113,9 @@ pub fn start(limit: usize) -> io::Result<()> {
             let used = anonymous_bytes(&statm).unwrap_or(0);
             heap::set_holder_bytes_max(holder_bytes_max(limit, used));
             heap::set_scarce(used > soft_limit(limit) - limit / 16);
-            pressure.update(used, HELD_BY_READS.get().map_or(0, |held| held()), Instant::now());
+            let reads = HELD_BY_READS.get().map_or(0, |held| held());
+            pressure.update(used, reads, Instant::now());
+            USED_WITHOUT_READS.store(used.saturating_sub(reads), Ordering::Relaxed);
             IS_EXHAUSTED.store(pressure.is_exhausted, Ordering::Relaxed);
             MUST_END_READS.store(pressure.must_end_reads, Ordering::Relaxed);
             if used > soft_limit(limit) / 4 * 3 {

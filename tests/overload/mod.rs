@@ -13,5 +13,6 @@ mod caches;
 mod connections;
 mod rule_memory;
 mod scrape_connections;
+mod series_reserve;
 mod unread_answers;
 mod writes;

@@ -23,11 +23,11 @@ use crate::support::*;
 const ONE_REPLICA: [&str; 2] = ["--cluster-replication-factor", "1"];
 
 /// The client at 127.0.0.`host`.
-fn client_at(host: u8) -> anyhow::Result<reqwest::Client> {
+pub fn client_at(host: u8) -> anyhow::Result<reqwest::Client> {
     Ok(http_builder().local_address(std::net::IpAddr::from([127, 0, 0, host])).build()?)
 }
 
-fn series(metric: &str, count: usize, label_bytes: usize) -> String {
+pub fn series(metric: &str, count: usize, label_bytes: usize) -> String {
     (0..count).map(|number| format!("{metric}{{l=\"{number:0label_bytes$}\"}} 1\n")).collect()
 }
 

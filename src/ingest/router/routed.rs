@@ -11,6 +11,7 @@ mod outcomes;
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,6 +27,7 @@ use crate::ingest::budget::{OverBudget, WriteMemory};
 use crate::ingest::refusals::{RefusalCause, Refusals};
 use crate::ingest::router::series_cache::{KeyHasher, SeriesCache, SeriesLocation};
 use crate::ingest::series_limit::OVER_LIMIT;
+use crate::ingest::series_reserve::Reserve;
 use crate::ingest::shard_encoder::{ShardBatch, ShardEncoder};
 use crate::ingest::topology::Topology;
 use exemplars::Exemplars;
@@ -72,8 +74,8 @@ pub struct Routed {
     pub(super) topology: Topology,
     /// The lookups that no replica has answered yet.
     pub(super) open_lookups: Vec<ShardLookup>,
-    /// Whether even series that are exempt from the limits are rejected if they are new.
-    pub(super) is_reserve_used_up: bool,
+    /// For new series beyond the limits.
+    pub(super) reserve: Option<Reserve>,
     /// The shards whose lookup has found a limit on series reached.
     full_shards: Vec<ShardId>,
     pub refusals: Refusals,
@@ -110,7 +112,7 @@ impl Routed {
             exemplars_sent,
             topology,
             open_lookups,
-            is_reserve_used_up: false,
+            reserve: None,
             full_shards: Vec::new(),
             refusals,
         };
@@ -281,13 +283,13 @@ impl Routed {
 
     /// Records the ids that a replica returned, in the order of `part.hashes`.
     pub(super) fn learn(&mut self, cache: &SeriesCache, part: &ShardLookup, ids: &[SeriesId]) {
-        let (view, mut learnt) = (cache.view(), Vec::new());
+        let (view, mut learnt, mut from_reserve) = (cache.view(), Vec::new(), HashSet::new());
         self.full_shards.extend(ids.contains(&OVER_LIMIT).then_some(part.shard));
         for (&at, &series_id) in part.at.iter().zip(ids) {
             let series = self.resolved.series[at] as usize;
             match series_id {
                 UNKNOWN_SERIES => {}
-                OVER_LIMIT if !self.is_reserve_used_up && self.columns.is_exempt_from_limits(series) => {}
+                OVER_LIMIT if self.takes_reserve(at, &mut from_reserve) => {}
                 OVER_LIMIT => {
                     let limits = "ingest.series_max, ingest.new_series_max, ingest.series_bytes_max, memory_limit";
                     let reason = || format!("new, and the cluster takes no more series now ({limits})");

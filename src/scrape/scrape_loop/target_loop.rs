@@ -21,8 +21,8 @@ use super::schedule::{hand_over_ms, interval_ms, next_scrape_time, sleep_until};
 use super::staging;
 use crate::clock;
 use crate::coordination::contact::Contact;
-use crate::fairness::{BudgetExceeded, Client, Lease, Share};
-use crate::ingest::origin::{Origin, Protocol};
+use crate::fairness::{BudgetExceeded, Lease, Share};
+use crate::ingest::origin::Origin;
 use crate::ingest::refusals::RefusalCause;
 use crate::scrape::metrics::ScrapeMetrics;
 use crate::system::cpu_time::CpuTimer;
@@ -124,7 +124,7 @@ impl TargetLoop {
     pub fn new(context: Arc<LoopContext>, quota: Arc<Quota>, first: &Assignment) -> TargetLoop {
         let name = format!("{:.1000} of job {}", first.target.url, first.job.config.job_name);
         TargetLoop {
-            origin: Arc::new(Origin::new(Protocol::Scrape, Client::Node, name)),
+            origin: Arc::new(Origin::of_target(quota.id, name)),
             warns_for: first.target.interval.saturating_add(first.target.timeout).saturating_add(Duration::from_secs(1)),
             share: quota.in_flight.member(),
             label_share: quota.overhead.member(),

@@ -1,10 +1,13 @@
 //! Converts what a shard did not store into rejections, each attributed to the part of the write that it came from.
 
+use std::collections::HashSet;
+
 use storage::PartOutcome;
-use storage::labels::ShardId;
+use storage::labels::{SeriesHash, ShardId};
 
 use super::Routed;
 use crate::ingest::refusals::{RefusalCause, Refusals};
+use crate::ingest::series_reserve::Reserve;
 
 const DOWNSAMPLED: &str = "they fall into hours of which their series have aggregates already: these stay as they are; to replace them, \
     delete the time range first";
@@ -17,6 +20,13 @@ pub(super) fn label_cause(problem: &formats::label_forms::LabelProblem) -> Refus
 }
 
 impl Routed {
+    /// Whether the reserve has room for a resolved series. A series may occur in a request many times; `taken` has those of its shard so far.
+    pub(super) fn takes_reserve(&self, at: usize, taken: &mut HashSet<SeriesHash>) -> bool {
+        let (series, hash) = (self.resolved.series[at] as usize, self.resolved.hashes[at]);
+        let admits = |it: &Reserve| it.admits(series, self.resolved.labels(at), self.columns.is_exempt_from_limits(series), taken.len());
+        taken.contains(&hash) || (self.reserve.as_ref().is_some_and(admits) && taken.insert(hash))
+    }
+
     /// Whether the shard's lookup has let all new series in. `None` if it was not answered.
     pub fn had_room(&self, shard: ShardId) -> Option<bool> {
         self.open_lookups.iter().all(|part| part.shard != shard).then(|| !self.full_shards.contains(&shard))

@@ -1,0 +1,125 @@
+//! The memory for new series beyond `ingest.series_bytes_max` and `memory_limit`.
+//!
+//! Series stay for as long as their samples do. If everyone's new series were refused at the limit, one sender could keep all others from
+//! writing any for weeks. So each sender gets an hourly allowance from a reserve, which is enough for those that add few.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::ingest::origin::Origins;
+use crate::system::mutex::Mutex;
+
+const PERIOD: Duration = Duration::from_secs(3600);
+/// Further senders get nothing until the period ends. As many again are left for exempt series.
+const SENDERS_MAX: usize = 4096;
+/// Series that are exempt from the limits need no allowance until this part of the reserve is used.
+const FREE_PART: f64 = 1.0 / 16.0;
+/// Other series may take this part. Another node's series can take 8/7 of this one's, and it must not have to refuse whole batches.
+const ORDINARY_PART: f64 = 1.0 / 3.0;
+/// Exempt series have their own allowance, which is larger by this factor.
+const EXEMPT_FACTOR: usize = 4;
+/// After a period in which a sender was refused, its allowance is divided by this. Whoever has filled the memory usually keeps sending.
+const REFUSED_DIVISOR: usize = 16;
+
+/// A sender, and whether its series are exempt from the limits.
+type Key = (u64, bool);
+
+struct Allowance {
+    bytes_left: usize,
+    was_refused: bool,
+}
+
+/// What each sender may still take from this node's reserve in the current period.
+pub struct Allowances {
+    bytes_max: usize,
+    period: Mutex<(Instant, HashMap<Key, Allowance>)>,
+}
+
+impl Allowances {
+    /// Each sender may take `bytes_max` in an hour, for series that are not exempt.
+    pub fn new(bytes_max: usize) -> Allowances {
+        Allowances { bytes_max, period: Mutex::new((Instant::now(), HashMap::new())) }
+    }
+
+    fn take(&self, key @ (_, is_exempt): Key, bytes: usize, now: Instant) -> bool {
+        let (began, senders) = &mut *self.period.lock();
+        let new = |is_exempt, divisor| Allowance {
+            bytes_left: self.bytes_max * if is_exempt { EXEMPT_FACTOR } else { 1 } / divisor,
+            was_refused: false,
+        };
+        let age = now.saturating_duration_since(*began);
+        if age >= PERIOD {
+            *began = now;
+            senders.retain(|_, allowance| allowance.was_refused && age < 2 * PERIOD);
+            senders.iter_mut().for_each(|((_, is_exempt), allowance)| *allowance = new(*is_exempt, REFUSED_DIVISOR));
+        }
+        if senders.len() >= SENDERS_MAX * (1 + usize::from(is_exempt)) && !senders.contains_key(&key) {
+            return false;
+        }
+        let allowance = senders.entry(key).or_insert_with(|| new(is_exempt, 1));
+        let left = allowance.bytes_left.checked_sub(bytes);
+        allowance.was_refused |= left.is_none();
+        left.map(|left| allowance.bytes_left = left).is_some()
+    }
+}
+
+/// The reserve as one write finds it.
+pub struct Reserve {
+    pub allowances: Arc<Allowances>,
+    pub origins: Arc<Origins>,
+    /// The part that is used: 0 at the limit, 1 or more if nothing is left.
+    pub used: f64,
+    /// How many more series the limits on their number allow in a shard. Those limits have no allowances.
+    pub remaining_count: usize,
+}
+
+impl Reserve {
+    /// The least that counts as used while the process is short of memory, whatever its series take.
+    pub const USED_WHEN_EXHAUSTED: f64 = FREE_PART;
+
+    /// Whether a new series beyond the limits is accepted. `series` is its index in the write, `canonical` its labels, and `count` how many
+    /// were accepted for its shard before. For `is_exempt`, see `SampleColumns::exempt_from_limits`.
+    pub fn admits(&self, series: usize, canonical: &[u8], is_exempt: bool, count: usize) -> bool {
+        let take = |sender| self.allowances.take((sender, is_exempt), storage::new_series_bytes_max(canonical), Instant::now());
+        let has_allowance = || self.origins.sender_id(series).is_some_and(take);
+        match is_exempt {
+            true => self.used < FREE_PART || (self.used < 1.0 && has_allowance()),
+            false => self.used < ORDINARY_PART && count < self.remaining_count && has_allowance(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_sender_has_its_own_allowance_in_each_period() {
+        let (allowances, now) = (Allowances::new(100), Instant::now());
+        let take = |sender, bytes| allowances.take((sender, false), bytes, now);
+        let taken = [(1, 60), (1, 60), (2, 60), (1, 40), (1, 1), (3, 101)].map(|(sender, bytes)| take(sender, bytes));
+        assert_eq!(taken, [true, false, true, true, false, false]);
+        assert_eq!((10..10_000).filter(|sender| take(*sender, 1)).count(), SENDERS_MAX - 3);
+        assert!(take(2, 40) && allowances.take((1, true), 400, now));
+        let later = |sender, bytes, periods: u32| allowances.take((sender, false), bytes, now + periods * PERIOD);
+        assert!(later(2, 100, 1) && later(1, 6, 1) && !later(3, 7, 1), "those that were refused get less");
+        assert!(later(1, 100, 2) && !later(3, 7, 2) && later(3, 100, 4));
+    }
+
+    #[test]
+    fn ordinary_series_leave_most_of_the_reserve_to_exempt_ones() {
+        let mut labels = Vec::new();
+        storage::labels::canonicalize(&mut vec![("__name__", "up")], &mut labels).expect("valid");
+        let admitted = |origins: Origins, used, remaining_count, is_exempt| {
+            let allowances = Arc::new(Allowances::new(2 * storage::new_series_bytes_max(&labels)));
+            let reserve = Reserve { allowances, origins: Arc::new(origins), used, remaining_count };
+            (0..50).filter(|series| reserve.admits(*series, &labels, is_exempt, *series)).count()
+        };
+        let parts = [0.0, 0.2, 0.5, 1.0];
+        assert_eq!(parts.map(|used| admitted(Origins::of_rules(), used, 0, true)), [50, 8, 8, 0]);
+        assert_eq!(parts.map(|used| admitted(Origins::of_rules(), used, 50, false)), [2, 2, 0, 0]);
+        assert_eq!(admitted(Origins::of_rules(), 0.0, 1, false), 1);
+        assert_eq!(admitted(Origins::default(), 0.0, 50, false), 0, "such as stale markers");
+    }
+}

@@ -1,0 +1,77 @@
+//! A sender that fills the memory for series does not keep the new series of others out.
+
+use serde_json::json;
+use tern_jepsen::cluster::Cluster;
+
+use super::neighbours::{client_at, job, series};
+use crate::scraping::{self, Configuration, Target};
+use crate::support::*;
+
+/// The status of an import from 127.0.0.`host`.
+async fn import(cluster: &Cluster, host: u8, lines: String) -> anyhow::Result<u16> {
+    let url = format!("http://{}/api/v1/import/prometheus", cluster.node(1)?.http.address());
+    Ok(client_at(host)?.post(url).body(lines).send().await?.status().as_u16())
+}
+
+/// Imports new series from 127.0.0.2 until its allowance is used up. The write that meets the limit may be refused without it.
+async fn fill(cluster: &Cluster) -> TestResult {
+    let mut refused = 0;
+    for number in 0..1000 {
+        let lines = (0..100).map(|series| format!("filling{{l=\"{:02000}\"}} 1\n", number * 100 + series));
+        refused += usize::from(import(cluster, 2, lines.collect()).await? == 400);
+        if refused == 2 {
+            return Ok(());
+        }
+    }
+    anyhow::bail!("no series was refused")
+}
+
+#[tokio::test]
+async fn a_writer_that_has_filled_the_memory_is_refused_and_another_adds_a_few_series() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 3, &["--ingest-series-bytes-max", "16MiB"]).await?;
+    fill(&cluster).await?;
+    assert_eq!(import(&cluster, 3, series("few", 20, 10)).await?, 204);
+    let repeated = (1..500).map(|age_ms| format!("repeated 1 {}\n", now_ms() - 2 * age_ms));
+    assert_eq!(import(&cluster, 3, repeated.collect()).await?, 204);
+    assert_eq!(import(&cluster, 2, series("further", 20, 10)).await?, 400);
+    assert_eq!(import(&cluster, 3, series("many", 500, 10)).await?, 400);
+    scraping::expect_now(&cluster.client(2), "count(few)", Some(20.0)).await?;
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn the_generated_series_of_one_job_leave_a_reserve_to_other_jobs_and_writers() -> TestResult {
+    let configuration = Configuration::new("{}")?;
+    let path = configuration.path().display().to_string();
+    let flags = ["--prometheus-config", &path, "--web-lifecycle", "true", "--ingest-series-bytes-max", "32MiB"];
+    let cluster = Cluster::start_with(TERN, 1, &flags).await?;
+    let (client, healthy) = (cluster.client(1), Target::start(|_, _| scraping::text("m 1\n")).await?);
+    fill(&cluster).await?;
+    let reload = async |jobs: serde_json::Value| {
+        configuration.write("prometheus.yml", &json!({"scrape_configs": jobs}).to_string())?;
+        expect_status(&client.post("/-/reload", &[], String::new()).await?, 200);
+        anyhow::Ok(())
+    };
+    let mut long = job("long", "20s", &healthy.address, 100);
+    long["relabel_configs"] = json!([{"source_labels": ["n"], "target_label": "long", "replacement": format!("$1 {:16000}.", "")}]);
+    long["metric_relabel_configs"] = json!([{"action": "drop"}]);
+    reload(json!([long])).await?;
+    scraping::refusal_of(&client, "of job long", "series_limit").await?;
+    scraping::expect_now(&client, "max(count_over_time(up{job='long'}[1h])) >= bool 2", Some(1.0)).await?;
+    reload(json!([long, job("healthy", "1s", &healthy.address, 1)])).await?;
+    scraping::expect_now(&client, "m{job='healthy'} + up", Some(2.0)).await?;
+    assert_eq!(import(&cluster, 3, series("few", 20, 10)).await?, 204);
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn the_reserve_does_not_lift_the_limit_on_the_number_of_series() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--ingest-series-bytes-max", "8MiB", "--ingest-series-max", "425"]).await?;
+    assert_eq!(import(&cluster, 2, series("filling", 900, 16_000)).await?, 400);
+    let page = cluster.client(1).get("/metrics", &[]).await?.text();
+    let sizes = page.lines().filter(|line| line.starts_with("tern_storage_index_bytes{")).filter_map(|line| line.rsplit(' ').next());
+    let bytes = sizes.map(str::parse::<usize>).sum::<Result<usize, _>>()?;
+    assert!((8192 << 10..8800 << 10).contains(&bytes), "{bytes} bytes are not in the reserve");
+    assert_eq!(import(&cluster, 3, series("few", 1, 10)).await?, 400);
+    cluster.finish()
+}
