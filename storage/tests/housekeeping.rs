@@ -157,6 +157,30 @@ fn a_backfilled_day_is_sealed_as_one_table_that_counts_only_when_committed() {
 }
 
 #[test]
+fn the_column_families_of_many_days_are_created_at_once_and_expire() {
+    let (folder, times) = (tempfile::tempdir().unwrap(), Vec::from_iter((DAY..DAY + 40).map(|day| day * DAY_MS)));
+    let open = || {
+        let engine = Engine::open(folder.path(), EngineOptions { retention_ms: 50 * DAY_MS, ..EngineOptions::default() }).unwrap();
+        engine.set_hash_key(HashKey([7; 16])).unwrap();
+        (engine.open_shard(0).unwrap(), engine)
+    };
+    let numbers = |prefix: &str, suffix: &str| {
+        let names = std::fs::read_dir(folder.path().join("state")).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
+        Vec::from_iter(names.filter_map(|name| name.strip_prefix(prefix)?.strip_suffix(suffix)?.parse::<u64>().ok()))
+    };
+    let (shard, engine) = open();
+    write(&shard, times.iter().copied());
+    seal(&shard);
+    // RocksDB numbers all its files in one sequence, and writes the options of all families after each call that creates any.
+    let (last_options, tables) = (numbers("OPTIONS-", "").into_iter().max().unwrap(), numbers("", ".sst"));
+    assert!(tables.iter().filter(|table| **table > last_options).count() >= times.len(), "{last_options} {tables:?}");
+    engine.expire((DAY + 60) * DAY_MS).unwrap();
+    assert_eq!(numbers("", ".sst").len(), tables.len() - 10);
+    drop((shard, engine));
+    assert_eq!(times_in(&open().0, i64::MIN, i64::MAX), times[10..]);
+}
+
+#[test]
 fn a_few_late_samples_do_not_rewrite_a_day() {
     let (_engine, shard) = open(&MemoryDisk::new(), options());
     write(&shard, (0..2000).map(|at| DAY * DAY_MS + at * 40_000 + at * at % 977));

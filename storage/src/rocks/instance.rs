@@ -21,6 +21,7 @@ use parking_lot::RwLock;
 
 use super::batch::{Action, Batch, Change};
 use super::delete_scheduler::limit_deletions;
+use super::family::Family;
 use super::{
     Caching, Database, Durability, FAMILY_DEFAULT, KeysAndBytes, LogTuning, Position, Scan, SortedFile, SortedFileWriter, StateTuning,
 };
@@ -41,7 +42,7 @@ const LARGE_VALUES_APART: &str = "block_based_table_factory={index_type=kBinaryS
 pub(crate) struct Instance {
     /// Cached because the crate `rocksdb` locks its own list while it creates or drops a column family. That takes several syncs and blocks
     /// all reads, for twenty seconds when a year of days is dropped. Declared first, so that the handles are freed before the database.
-    handles: RwLock<HashMap<String, Arc<BoundColumnFamily<'static>>>>,
+    handles: RwLock<HashMap<String, Family>>,
     database: RocksDb,
     path: PathBuf,
     bulk: Options,
@@ -140,31 +141,31 @@ impl Instance {
     fn keep_handle(&self, name: &str) {
         let Some(handle) = self.database.cf_handle(name) else { return };
         // SAFETY: the lifetime only says that a handle must not outlive the database, and is not tied to its address. `handles` is dropped
-        // before it, and `family` lends a handle for no longer than `self`.
+        // before it, and no copy is kept beyond a call of `self`.
         let handle = unsafe { std::mem::transmute::<Arc<BoundColumnFamily<'_>>, Arc<BoundColumnFamily<'static>>>(handle) };
-        self.handles.write().insert(name.to_owned(), handle);
+        self.handles.write().insert(name.to_owned(), Family::Opened(handle));
     }
 
-    /// Creates a family unless it exists. The caller holds `creating`.
-    fn create(&self, name: &str) -> Result<()> {
-        if self.has_family(name) {
-            return Ok(());
+    /// Creates those of the distinct families that do not exist. The caller holds `creating`.
+    fn create(&self, names: &[&str]) -> Result<()> {
+        let (bulk, small): (Vec<&str>, _) = names.iter().filter(|name| !self.has_family(name)).partition(|name| is_bulk(name));
+        for (names, options) in [(bulk, &self.bulk), (small, &self.small)].into_iter().filter(|(names, _)| !names.is_empty()) {
+            let (families, result) = block_in_place(|| Family::create_all(&self.database, options, &names));
+            self.handles.write().extend(names.into_iter().map(str::to_owned).zip(families));
+            result?;
         }
-        let options = if is_bulk(name) { &self.bulk } else { &self.small };
-        block_in_place(|| self.database.create_cf(name, options)).map_err(|e| failed("create family", e))?;
-        self.keep_handle(name);
         Ok(())
     }
 
     /// Drops a family if it exists. The caller holds `creating`.
     fn remove(&self, name: &str) -> Result<()> {
         // Freeing the last handle deletes the family's files, so that must not happen under the lock.
-        let Some(_handle) = self.handles.write().remove(name) else { return Ok(()) };
-        block_in_place(|| self.database.drop_cf(name)).map_err(|e| failed("drop family", e))
+        let Some(family) = self.handles.write().remove(name) else { return Ok(()) };
+        block_in_place(|| family.drop_from(&self.database, name))
     }
 
     /// An open family.
-    fn family(&self, name: &str) -> Result<Arc<BoundColumnFamily<'_>>> {
+    fn family(&self, name: &str) -> Result<Family> {
         self.handles.read().get(name).cloned().ok_or_else(|| StorageError::Refused(format!("there is no column family {name}")))
     }
 }
@@ -180,9 +181,9 @@ impl Database for Instance {
         self.handles.read().contains_key(name)
     }
 
-    fn create_family(&self, name: &str) -> Result<()> {
+    fn create_families(&self, names: &[&str]) -> Result<()> {
         let _one_at_a_time = self.creating.lock();
-        self.create(name)
+        self.create(names)
     }
 
     fn drop_family(&self, name: &str) -> Result<()> {
@@ -259,7 +260,7 @@ impl Database for Instance {
         let paths: Vec<&Path> = files.iter().map(TemporaryFile::path).collect();
         // Empty families are dropped, but not while files are ingested.
         let _nothing_is_dropped = self.creating.lock();
-        self.create(family)?;
+        self.create(&[family])?;
         let family = self.family(family)?;
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);

@@ -221,9 +221,9 @@ impl Database for MemoryStore {
         self.with("find family", |content| Ok(content.families.contains_key(name))).unwrap_or(false)
     }
 
-    fn create_family(&self, name: &str) -> Result<()> {
+    fn create_families(&self, names: &[&str]) -> Result<()> {
         self.with("create family", |content| {
-            content.families.entry(name.to_owned()).or_default();
+            names.iter().for_each(|name| _ = content.families.entry((*name).to_owned()).or_default());
             Ok(())
         })
     }

@@ -12,6 +12,7 @@ mod batch;
 pub mod memory_disk;
 pub mod block_reads;
 mod delete_scheduler;
+mod family;
 mod instance;
 
 use std::ops::{Deref, Range};
@@ -137,8 +138,13 @@ pub(crate) trait Database: Send + Sync {
     /// Whether a family of this name is open.
     fn has_family(&self, name: &str) -> bool;
 
+    /// Creates those of the distinct families that do not exist. Each call that creates any takes time in proportion to all families.
+    fn create_families(&self, names: &[&str]) -> Result<()>;
+
     /// Creates a family unless it exists.
-    fn create_family(&self, name: &str) -> Result<()>;
+    fn create_family(&self, name: &str) -> Result<()> {
+        self.create_families(&[name])
+    }
 
     /// Drops a family and, once no iterator holds them, its files.
     fn drop_family(&self, name: &str) -> Result<()>;

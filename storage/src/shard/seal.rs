@@ -31,6 +31,8 @@ use crate::state_db::sorted_table::SortedTable;
 
 /// The disk space of the smallest file, with its record in the manifest.
 const FILE_BYTES_MIN: u64 = 8 << 10;
+/// The disk space of a column family's options.
+const FAMILY_BYTES: u64 = 8 << 10;
 /// The disk space that is asked for a commit, which cannot be undone, beyond the series' definitions and newest times.
 const COMMIT_BYTES: u64 = 512 << 10;
 
@@ -137,7 +139,13 @@ impl Frozen {
         while !buckets.is_empty() {
             // Only the newest chunks stay in memory.
             tables.iter().for_each(|table| table.forget());
-            for (key, writer) in input.encode(&mut buckets, &mut sealing.hints)? {
+            let writers = input.encode(&mut buckets, &mut sealing.hints)?;
+            let missing = BTreeSet::from_iter(writers.keys().map(|key| key.family()).filter(|family| !db.rocks.has_family(family)));
+            if missing.len() > 1 {
+                let names = Vec::from_iter(missing.iter().map(String::as_str));
+                job.write(names.len() as u64 * FAMILY_BYTES, || db.rocks.create_families(&names))?;
+            }
+            for (key, writer) in writers {
                 sealing.uncommitted.push(key);
                 let bytes = writer.file_bytes() + FILE_BYTES_MIN;
                 tables.push(Arc::new(job.write(bytes, || writer.finish(&db.rocks, &mut encoder, &db.files, &db.table_memory))?));
