@@ -93,7 +93,8 @@ impl NativeRule {
 pub fn shown_address(notify: &str) -> String {
     if !notify.contains("://") {
         // The receivers of the Prometheus Operator have slashes in their names too.
-        let is_mistyped_url = notify.split_once('/').is_some_and(|(first, _)| first.contains([':', '.']));
+        let is_mistyped_url = notify.split_once(['/', '?']).is_some_and(|(first, _)| first.contains([':', '.']))
+            || notify.split_once('@').is_some_and(|(user, _)| user.contains(':'));
         return if is_mistyped_url { "<secret>" } else { notify }.to_owned();
     }
     match Url::new(notify.trim()).map(|url| url.origin()) {
@@ -164,6 +165,8 @@ mod tests {
             ("http://127.0.0.1:9/", "http://127.0.0.1:9/"),
             ("http:/hooks.example/geheim", "<secret>"),
             ("hooks.example/geheim", "<secret>"),
+            ("hooks.example?token=geheim", "<secret>"),
+            ("user:geheim@hooks.example", "<secret>"),
             ("https://user:123/456@hooks.example/a", "https://hidden-host/<secret>"),
             ("https://user:ge/heim@hooks.example/a", "https://invalid-host/<secret>"),
             ("team-a", "team-a"),
