@@ -165,7 +165,7 @@ fn the_column_families_of_many_days_are_created_at_once_and_expire() {
         (engine.open_shard(0).unwrap(), engine)
     };
     let numbers = |prefix: &str, suffix: &str| {
-        let names = std::fs::read_dir(folder.path().join("state")).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
+        let names = std::fs::read_dir(folder.path().join("rocks")).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
         Vec::from_iter(names.filter_map(|name| name.strip_prefix(prefix)?.strip_suffix(suffix)?.parse::<u64>().ok()))
     };
     let (shard, engine) = open();
@@ -175,7 +175,8 @@ fn the_column_families_of_many_days_are_created_at_once_and_expire() {
     let (last_options, tables) = (numbers("OPTIONS-", "").into_iter().max().unwrap(), numbers("", ".sst"));
     assert!(tables.iter().filter(|table| **table > last_options).count() >= times.len(), "{last_options} {tables:?}");
     engine.expire((DAY + 60) * DAY_MS).unwrap();
-    assert_eq!(numbers("", ".sst").len(), tables.len() - 10);
+    let kept = numbers("", ".sst");
+    assert_eq!(tables.iter().filter(|table| !kept.contains(table)).count(), 10);
     drop((shard, engine));
     assert_eq!(times_in(&open().0, i64::MIN, i64::MAX), times[10..]);
 }

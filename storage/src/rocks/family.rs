@@ -46,7 +46,8 @@ impl AsColumnFamilyRef for Family {
 impl Family {
     /// Creates families in the order of `names`. After an error, the first ones may exist; they are returned with it.
     pub fn create_all(database: &DB, options: &Options, names: &[&str]) -> (Vec<Family>, Result<()>) {
-        let names = Vec::from_iter(names.iter().map(|name| CString::new(*name).expect("names of families have no NUL")));
+        // Invariant: names of families are constants, or a prefix and a number.
+        let names = Vec::from_iter(names.iter().map(|name| CString::new(*name).expect("no NUL")));
         let pointers = Vec::from_iter(names.iter().map(|name| name.as_ptr()));
         let (mut count, mut error) = (0, null_mut());
         // SAFETY: all pointers are of live objects. The list has `count` handles, which outlive it, and `error` is ours to free.
