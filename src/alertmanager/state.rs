@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use alerting::manager::alert::PostedAlert;
-use alerting::manager::config::{Config, direct_name, is_address};
+use alerting::manager::config::{Config, direct_name, is_address, is_mistyped_url};
 use alerting::manager::documents::GROUP_UPDATES;
 use alerting::manager::notification::Notification;
 use alerting::manager::routing::NOTIFY_LABEL;
@@ -177,7 +177,8 @@ impl ManagerState {
         let (mut extended, mut names) = (None, BTreeMap::new());
         for alert in &mut alerts {
             // It may be a mistyped URL, whose secret a reader could guess with filters.
-            let is_mistyped = |name: &str| name.contains('/') && !is_address(name) && self.config.receiver(name).is_none();
+            let is_mistyped =
+                |name: &str| (name.contains('/') || is_mistyped_url(name)) && !is_address(name) && self.config.receiver(name).is_none();
             if is_mistyped(alert.labels.get(NOTIFY_LABEL)) {
                 alert.labels.remove(NOTIFY_LABEL);
             }
@@ -473,9 +474,12 @@ mod tests {
 
     #[test]
     fn a_mistyped_address_is_not_kept() {
-        let mut state = state();
-        post(&mut state, vec![alert("http:/hooks.test/secret")], 1_000);
-        assert_eq!(Vec::from_iter(state.manager.alerts().map(|(_, alert)| alert.labels.contains(NOTIFY_LABEL))), [false]);
+        for address in ["http:/hooks.test/secret", "hooks.test?token=secret", "user:secret@hooks.test", "hooks.test/a@secret"] {
+            let mut state = state();
+            let refusals = post(&mut state, vec![alert(address)], 1_000);
+            assert_eq!(Vec::from_iter(state.manager.alerts().map(|(_, alert)| alert.labels.contains(NOTIFY_LABEL))), [false], "{address}");
+            assert!(!refusals.concat().contains("secret"), "{refusals:?}");
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use alerting::manager::config::is_mistyped_url;
 use alerting::manager::config::url::Url;
 use alerting::rules::{GroupDefinition, NOTIFY_LABEL, RuleDefinition, RuleKind};
 use formats::time_text::parse_duration;
@@ -92,10 +93,7 @@ impl NativeRule {
 /// Redacts `notify` for readers. The path of a webhook URL is often its only secret.
 pub fn shown_address(notify: &str) -> String {
     if !notify.contains("://") {
-        // The receivers of the Prometheus Operator have slashes in their names too.
-        let is_mistyped_url = notify.split_once(['/', '?']).is_some_and(|(first, _)| first.contains([':', '.']))
-            || notify.split_once('@').is_some_and(|(user, _)| user.contains(':'));
-        return if is_mistyped_url { "<secret>" } else { notify }.to_owned();
+        return if is_mistyped_url(notify) { "<secret>" } else { notify }.to_owned();
     }
     match Url::new(notify.trim()).map(|url| url.origin()) {
         Ok(origin) if notify.trim_end_matches('/') == origin => notify.to_owned(),
@@ -165,6 +163,7 @@ mod tests {
             ("http://127.0.0.1:9/", "http://127.0.0.1:9/"),
             ("http:/hooks.example/geheim", "<secret>"),
             ("hooks.example/geheim", "<secret>"),
+            ("https//hooks.example/geheim", "<secret>"),
             ("hooks.example?token=geheim", "<secret>"),
             ("user:geheim@hooks.example", "<secret>"),
             ("https://user:123/456@hooks.example/a", "https://hidden-host/<secret>"),

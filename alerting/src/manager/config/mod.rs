@@ -229,6 +229,13 @@ pub fn is_address(text: &str) -> bool {
     text.contains("://") || text.contains('@')
 }
 
+/// Whether a string without `://` looks like a URL, and so may hold a secret. The receivers of the Prometheus Operator have slashes in
+/// their names too.
+pub fn is_mistyped_url(text: &str) -> bool {
+    let has_before = |end: &[char], any: &[char]| text.split_once(end).is_some_and(|(first, _)| first.contains(any));
+    !text.contains("://") && (text.contains("//") || has_before(&['/', '?'], &[':', '.', '@']) || has_before(&['@'], &[':']))
+}
+
 /// The part of a [`direct_name`] that names the host; any other name as it is.
 pub fn host_or_name(receiver: &str) -> &str {
     receiver.split_once("/…").map_or(receiver, |(origin, _)| origin)
@@ -239,7 +246,7 @@ pub fn host_or_name(receiver: &str) -> &str {
 pub fn direct_name(address: &str) -> String {
     let origin = match Url::new(address) {
         Ok(url) => url.origin(),
-        Err(_) if address.contains("://") => "invalid-url".to_owned(),
+        Err(_) if address.contains("://") || is_mistyped_url(address) => "invalid-url".to_owned(),
         Err(_) => return address.to_owned(),
     };
     format!("{origin}/…{}", &model::hex::encode(&sha256(address.as_bytes()))[..8])
