@@ -4,6 +4,7 @@
 //! has the share of one job, however many namespaces it has.
 
 use std::collections::{BTreeSet, HashMap};
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -27,6 +28,7 @@ const REQUEST_BYTES: usize = 64 << 10;
 
 /// What the targets of one job, cluster or namespace have together on this node.
 pub struct Quota {
+    /// Random, but the same whenever this process has a quota for the same holder.
     pub id: u64,
     /// Of `scraping.bytes_in_flight_max`.
     pub in_flight: Arc<Share>,
@@ -64,10 +66,16 @@ impl Drop for Unwritten {
 }
 
 impl Quota {
-    fn new(shares: [Arc<Share>; 4], outgoing: Arc<OutgoingQuota>, parsers: &SharedParsers, cluster: Option<Arc<Cluster>>) -> Arc<Quota> {
+    fn new(
+        id: u64,
+        shares: [Arc<Share>; 4],
+        outgoing: Arc<OutgoingQuota>,
+        parsers: &SharedParsers,
+        cluster: Option<Arc<Cluster>>,
+    ) -> Arc<Quota> {
         let [in_flight, overhead, caches, targets] = shares;
         Arc::new(Quota {
-            id: rand::random(),
+            id,
             in_flight,
             overhead,
             caches,
@@ -122,39 +130,46 @@ pub struct Quotas {
     caches: Arc<FairBudget>,
     pub targets: Arc<FairBudget>,
     parsers: SharedParsers,
+    ids: RandomState,
     by_holder: Mutex<HashMap<Holder, Arc<Quota>>>,
     clusters: Mutex<HashMap<BTreeSet<String>, Arc<Cluster>>>,
 }
 
 impl Quotas {
     pub fn new(in_flight: Arc<FairBudget>, overhead: Arc<FairBudget>, caches: Arc<FairBudget>, targets: Arc<FairBudget>) -> Quotas {
-        let (by_holder, clusters) = Default::default();
-        Quotas { in_flight, overhead, caches, targets, parsers: SharedParsers::default(), by_holder, clusters }
+        let (ids, by_holder, clusters) = Default::default();
+        Quotas { in_flight, overhead, caches, targets, parsers: SharedParsers::default(), ids, by_holder, clusters }
     }
 
     pub fn of(&self, job: &ScrapeConfig, target: &Target) -> Arc<Quota> {
         let Some((namespace, cluster)) = target.namespace.as_ref().and_then(|namespace| Some((namespace, self.cluster(job)?))) else {
-            let new = || self.new_quota(OutgoingQuota::for_scrapes());
-            return Arc::clone(self.by_holder.lock().entry(Holder::Job(job.job_name.clone())).or_insert_with(new));
+            let new = |holder: &Holder| self.new_quota(self.ids.hash_one(holder), OutgoingQuota::for_scrapes());
+            return Arc::clone(self.by_holder.lock().entry(Holder::Job(job.job_name.clone())).or_insert_with_key(new));
         };
         let Quota { id, in_flight, overhead, caches, targets, outgoing, .. } = &*cluster.quota;
         let shares = || [in_flight, overhead, caches, targets].map(|share| share.part());
-        let new = || Quota::new(shares(), outgoing.part(), &cluster.parsers, Some(Arc::clone(&cluster)));
-        Arc::clone(self.by_holder.lock().entry(Holder::Namespace(*id, namespace.clone())).or_insert_with(new))
+        let new = |holder: &Holder| {
+            Quota::new(self.ids.hash_one(holder), shares(), outgoing.part(), &cluster.parsers, Some(Arc::clone(&cluster)))
+        };
+        Arc::clone(self.by_holder.lock().entry(Holder::Namespace(*id, namespace.clone())).or_insert_with_key(new))
     }
 
-    fn new_quota(&self, outgoing: Arc<OutgoingQuota>) -> Arc<Quota> {
-        Quota::new([&self.in_flight, &self.overhead, &self.caches, &self.targets].map(FairBudget::share), outgoing, &self.parsers, None)
+    fn new_quota(&self, id: u64, outgoing: Arc<OutgoingQuota>) -> Arc<Quota> {
+        Quota::new(id, [&self.in_flight, &self.overhead, &self.caches, &self.targets].map(FairBudget::share), outgoing, &self.parsers, None)
     }
 
     /// A target does not tell which section has found it, so the clusters of one job count as one. `None` if it has none.
     fn cluster(&self, job: &ScrapeConfig) -> Option<Arc<Cluster>> {
         let names = BTreeSet::from_iter(job.service_discovery.kubernetes_sd_configs.iter().map(KubernetesSd::cluster));
-        let new = || {
+        let new = |names: &BTreeSet<String>| {
             let writes = [LARGE_WRITES_MAX, TIMESTAMPED_WRITES_MAX].map(|max| FairSemaphore::new(with_reserved(max), usize::MAX));
-            Arc::new(Cluster { quota: self.new_quota(OutgoingQuota::for_cluster()), parsers: self.parsers.for_cluster(), writes })
+            Arc::new(Cluster {
+                quota: self.new_quota(self.ids.hash_one(names), OutgoingQuota::for_cluster()),
+                parsers: self.parsers.for_cluster(),
+                writes,
+            })
         };
-        (!names.is_empty()).then(|| Arc::clone(self.clusters.lock().entry(names).or_insert_with(new)))
+        (!names.is_empty()).then(|| Arc::clone(self.clusters.lock().entry(names).or_insert_with_key(new)))
     }
 
     /// Forgets the quotas that no pool or loop has.
@@ -183,6 +198,9 @@ mod tests {
             targets.add(&config.scrape_configs[job], &Default::default(), &labels, |_| true);
             quotas.of(&config.scrape_configs[job], &targets.finish(&config.scrape_configs[job]).active[0])
         };
+        let id = of(0, 7).id;
+        quotas.remove_unused();
+        assert!(of(0, 7).id == id && of(1, 7).id != id, "a namespace that was empty gets no new allowance of series");
         let _unwritten = Vec::from_iter((0..100).map(|namespace| of(0, namespace).add_to_backlog(if namespace == 0 { 50 } else { 1 })));
         let [heavy, light, other_light, elsewhere] = [of(0, 0), of(0, 1), of(0, 2), of(1, 0)].map(|it| it.with_backlog(50).map(|it| it.id));
         assert!(heavy == Some(of(0, 0).id) && light.is_some() && light != heavy && light == other_light && elsewhere.is_none());
