@@ -127,7 +127,8 @@ impl SeriesLimits {
         // A node with room cannot tell which limit another node has reached.
         let replicas = (0..shards).filter_map(|shard| excess.and_then(|_| node.replica(shard)));
         let remaining_count = replicas.map(|replica| self.remaining_count(&replica, shards)).min().unwrap_or(0);
-        Reserve { allowances: Arc::clone(&self.allowances), origins: Arc::clone(origins), used, remaining_count }
+        let has_all_shards = excess.is_some() && (0..shards).all(|shard| node.replica(shard).is_some());
+        Reserve { allowances: Arc::clone(&self.allowances), origins: Arc::clone(origins), used, remaining_count, has_all_shards }
     }
 
     /// Whether there are limits by selector.
@@ -149,14 +150,14 @@ impl SeriesLimits {
     }
 }
 
-/// How far writes in progress may exceed `ingest.series_bytes_max`.
+/// How far writes in progress may exceed `ingest.series_bytes_max` before they are stopped.
 pub fn excess_bytes_max() -> usize {
-    memory_limiter::capped(64 << 20, 64)
+    memory_limiter::capped(64 << 20, 256)
 }
 
 /// Where a shard's leader refuses all new series, whatever their sender has checked: beyond the reserve, and the writes in progress.
 pub fn leader_bytes_max(settings: &SeriesLimitSettings) -> usize {
-    settings.series_bytes_max.saturating_add(settings.series_bytes_max / RESERVE_DIVISOR + excess_bytes_max())
+    settings.series_bytes_max.saturating_add(settings.series_bytes_max / RESERVE_DIVISOR + memory_limiter::capped(64 << 20, 64))
 }
 
 /// One shard's share of a cluster-wide limit; at least one.

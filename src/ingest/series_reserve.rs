@@ -15,8 +15,10 @@ const PERIOD: Duration = Duration::from_secs(3600);
 const SENDERS_MAX: usize = 4096;
 /// Series that are exempt from the limits need no allowance until this part of the reserve is used.
 const FREE_PART: f64 = 1.0 / 16.0;
-/// Other series may take this part. Another node's series can take 8/7 of this one's, and it must not have to refuse whole batches.
-const ORDINARY_PART: f64 = 1.0 / 3.0;
+/// Other series may take this part.
+const ORDINARY_PART: f64 = 2.0 / 3.0;
+/// The same on a node that lacks shards. Another node's series can take 8/7 of its own, and that one must not have to refuse whole batches.
+const ORDINARY_PART_WITH_FEWER_SHARDS: f64 = 1.0 / 3.0;
 /// Exempt series have their own allowance, which is larger by this factor.
 const EXEMPT_FACTOR: usize = 4;
 /// After a period in which a sender was refused, its allowance is divided by this. Whoever has filled the memory usually keeps sending.
@@ -72,6 +74,8 @@ pub struct Reserve {
     pub used: f64,
     /// How many more series the limits on their number allow in a shard. Those limits have no allowances.
     pub remaining_count: usize,
+    /// Whether this node has a replica of every shard.
+    pub has_all_shards: bool,
 }
 
 impl Reserve {
@@ -83,9 +87,10 @@ impl Reserve {
     pub fn admits(&self, series: usize, canonical: &[u8], is_exempt: bool, count: usize) -> bool {
         let take = |sender| self.allowances.take((sender, is_exempt), storage::new_series_bytes_max(canonical), Instant::now());
         let has_allowance = || self.origins.sender_id(series).is_some_and(take);
+        let ordinary_part = if self.has_all_shards { ORDINARY_PART } else { ORDINARY_PART_WITH_FEWER_SHARDS };
         match is_exempt {
             true => self.used < FREE_PART || (self.used < 1.0 && has_allowance()),
-            false => self.used < ORDINARY_PART && count < self.remaining_count && has_allowance(),
+            false => self.used < ordinary_part && count < self.remaining_count && has_allowance(),
         }
     }
 }
@@ -108,15 +113,15 @@ mod tests {
     }
 
     #[test]
-    fn ordinary_series_leave_most_of_the_reserve_to_exempt_ones() {
+    fn ordinary_series_leave_a_part_of_the_reserve_to_exempt_ones() {
         let mut labels = Vec::new();
         storage::labels::canonicalize(&mut vec![("__name__", "up")], &mut labels).expect("valid");
         let admitted = |origins: Origins, used, remaining_count, is_exempt| {
             let allowances = Arc::new(Allowances::new(2 * storage::new_series_bytes_max(&labels)));
-            let reserve = Reserve { allowances, origins: Arc::new(origins), used, remaining_count };
+            let reserve = Reserve { allowances, origins: Arc::new(origins), used, remaining_count, has_all_shards: true };
             (0..50).filter(|series| reserve.admits(*series, &labels, is_exempt, *series)).count()
         };
-        let parts = [0.0, 0.2, 0.5, 1.0];
+        let parts = [0.0, 0.5, 0.7, 1.0];
         assert_eq!(parts.map(|used| admitted(Origins::of_rules(), used, 0, true)), [50, 8, 8, 0]);
         assert_eq!(parts.map(|used| admitted(Origins::of_rules(), used, 50, false)), [2, 2, 0, 0]);
         assert_eq!(admitted(Origins::of_rules(), 0.0, 1, false), 1);

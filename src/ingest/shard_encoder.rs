@@ -7,6 +7,7 @@ use storage::labels::{SeriesId, ShardId};
 use storage::{Exemplar, Metadata};
 
 use crate::ingest::budget::{OverBudget, WriteMemory};
+use crate::system::memory_limiter;
 use crate::system::mutex::Mutex;
 
 /// A larger part of a request becomes several batches. A sample that replaces another takes microseconds to apply.
@@ -14,8 +15,12 @@ const BATCH_SAMPLES_MAX: usize = 64 << 10;
 
 /// The same for label sets of new series, in bytes.
 const BATCH_LABEL_BYTES_MAX: usize = 512 << 10;
-/// The same for the memory that they may take in the index. For short labels that is over a hundred times their size.
-const BATCH_SERIES_BYTES_MAX: usize = 12 << 20;
+
+/// The same for the memory that they may take in the index. For short labels that is over a hundred times their size. The batches that
+/// are under way when the limit on series is reached must leave most of its reserve.
+fn batch_series_bytes_max() -> usize {
+    memory_limiter::capped(12 << 20, 1024)
+}
 
 /// The same for exemplars and metadata, in bytes.
 const BATCH_EXEMPLAR_BYTES_MAX: usize = 1 << 20;
@@ -46,6 +51,8 @@ pub struct ShardBatch {
     pub record_weight: u64,
     /// The size of the label sets of new series.
     pub label_bytes: usize,
+    /// The most that they take in the index.
+    pub series_bytes: usize,
     pub payload: Bytes,
 }
 
@@ -63,9 +70,9 @@ impl ShardBatch {
             || self.histograms >= BATCH_HISTOGRAMS_MAX
     }
 
-    /// Whether its new series may take megabytes in the index.
+    /// Whether its new series may take much of the index.
     pub fn has_many_labels(&self) -> bool {
-        self.label_bytes > BATCH_LABEL_BYTES_MAX / 32
+        self.label_bytes > BATCH_LABEL_BYTES_MAX / 32 || self.series_bytes > batch_series_bytes_max() / 2
     }
 }
 
@@ -187,7 +194,7 @@ impl<'m> ShardEncoder<'m> {
             || self.histograms >= BATCH_HISTOGRAMS_MAX
             || self.builder.record_bytes() >= BATCH_EXEMPLAR_BYTES_MAX
             || self.label_bytes >= BATCH_LABEL_BYTES_MAX
-            || self.series_bytes >= BATCH_SERIES_BYTES_MAX;
+            || self.series_bytes >= batch_series_bytes_max();
         if is_full {
             self.flush();
         }
@@ -232,10 +239,9 @@ impl<'m> ShardEncoder<'m> {
     fn take_batch(&mut self) -> ShardBatch {
         let (payload, samples) = (Bytes::from(self.builder.encode()), self.builder.len() as u64);
         self.builder.clear();
-        self.series_bytes = 0;
-        let label_bytes = std::mem::take(&mut self.label_bytes);
+        let (label_bytes, series_bytes) = (std::mem::take(&mut self.label_bytes), std::mem::take(&mut self.series_bytes));
         let (histograms, record_weight) = (std::mem::take(&mut self.histograms), std::mem::take(&mut self.record_weight));
-        ShardBatch { shard: self.shard, samples, histograms, record_weight, label_bytes, payload }
+        ShardBatch { shard: self.shard, samples, histograms, record_weight, label_bytes, series_bytes, payload }
     }
 
     /// Errors: the write was refused memory.
@@ -315,7 +321,15 @@ mod tests {
 
     #[test]
     fn batches_of_one_shard_stay_together_and_in_order() {
-        let batch = |shard, samples| ShardBatch { shard, samples, histograms: 0, record_weight: 0, label_bytes: 0, payload: Bytes::new() };
+        let batch = |shard, samples| ShardBatch {
+            shard,
+            samples,
+            histograms: 0,
+            record_weight: 0,
+            label_bytes: 0,
+            series_bytes: 0,
+            payload: Bytes::new(),
+        };
         let parts = by_shard(vec![batch(0, 1), batch(0, 2), batch(2, 3)]);
         let shown: Vec<Vec<u64>> = parts.iter().map(|part| part.iter().map(|batch| batch.samples).collect()).collect();
         assert_eq!(shown, [vec![1, 2], vec![3]]);

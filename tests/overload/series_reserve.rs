@@ -40,6 +40,23 @@ async fn a_writer_that_has_filled_the_memory_is_refused_and_another_adds_a_few_s
 }
 
 #[tokio::test]
+async fn concurrent_writes_that_meet_the_limit_leave_the_reserve_to_others() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--memory-limit", "1GiB", "--ingest-series-bytes-max", "128MiB"]).await?;
+    let until_refused = async |writer: usize| {
+        for request in 0..1000 {
+            let names = |series| String::from_iter((0..100).map(|name| format!("l{writer}_{request}_{:x}=\"1\",", series * 100 + name)));
+            if import(&cluster, 2, (0..1000).map(|series| format!("m{{{}}} 1\n", names(series))).collect()).await? == 400 {
+                return Ok(());
+            }
+        }
+        anyhow::bail!("no series was refused")
+    };
+    futures::future::try_join_all((0..4).map(until_refused)).await?;
+    assert_eq!(import(&cluster, 3, series("few", 20, 10)).await?, 204);
+    cluster.finish()
+}
+
+#[tokio::test]
 async fn the_generated_series_of_one_job_leave_a_reserve_to_other_jobs_and_writers() -> TestResult {
     let configuration = Configuration::new("{}")?;
     let path = configuration.path().display().to_string();
