@@ -163,6 +163,8 @@ mod tests {
             ("http://127.0.0.1:9/", "http://127.0.0.1:9/"),
             ("http:/hooks.example/geheim", "<secret>"),
             ("hooks.example/geheim", "<secret>"),
+            ("https/hooks.example/geheim", "<secret>"),
+            ("hooks?token=geheim", "<secret>"),
             ("https//hooks.example/geheim", "<secret>"),
             ("hooks.example?token=geheim", "<secret>"),
             ("user:geheim@hooks.example", "<secret>"),

@@ -153,6 +153,8 @@ fn addresses_are_receivers_without_any_file() {
     assert_eq!(config.receivers.len(), 3);
     assert!(config.add_direct("ftp://a.test").unwrap_err().contains("unsupported scheme"));
     assert!(config.add_direct("a@b.test").unwrap_err().contains("set smtp_smarthost under global"));
+    assert!(config.add_direct("\"Alerts: prod\" <a@b.test>").unwrap_err().contains("set smtp_smarthost under global"));
+    assert!(config.add_direct("user:secret@a.test").unwrap_err().contains("no mail address"));
     let direct = LabelSet::from([(NOTIFY_LABEL.to_owned(), name.clone())]);
     assert_eq!(RoutingTree::new(&config).route(&direct)[0].receiver, name);
     assert!(is_address("http://a.test") && is_address("a@b.test") && !is_address("team-db"));

@@ -138,6 +138,9 @@ impl Config {
         if address.len() > ADDRESS_BYTES_MAX {
             return Err(format!("the address is longer than {ADDRESS_BYTES_MAX} bytes; name a receiver of the configuration instead"));
         }
+        if is_mistyped_url(address) {
+            return Err("this is no mail address; begin a webhook's URL with http:// or https://".to_owned());
+        }
         if address.contains("://") {
             // The receiver does not check a URL that looks like a template.
             Url::new(address)?.check_host()?;
@@ -232,8 +235,15 @@ pub fn is_address(text: &str) -> bool {
 /// Whether a string without `://` looks like a URL, and so may hold a secret. The receivers of the Prometheus Operator have slashes in
 /// their names too.
 pub fn is_mistyped_url(text: &str) -> bool {
+    if text.contains("://") {
+        return false;
+    }
+    // The name before a mail address may have any characters.
+    let text = text.strip_suffix('>').and_then(|named| named.rsplit_once('<')).map_or(text, |(_, mailbox)| mailbox);
     let has_before = |end: &[char], any: &[char]| text.split_once(end).is_some_and(|(first, _)| first.contains(any));
-    !text.contains("://") && (text.contains("//") || has_before(&['/', '?'], &[':', '.', '@']) || has_before(&['@'], &[':']))
+    let has_query = text.split_once('?').is_some_and(|(_, query)| query.contains('='));
+    let has_scheme = text.contains("//") || text.starts_with("http/") || text.starts_with("https/");
+    has_scheme || has_query || has_before(&['/', '?'], &[':', '.', '@']) || has_before(&['@'], &[':'])
 }
 
 /// The part of a [`direct_name`] that names the host; any other name as it is.
