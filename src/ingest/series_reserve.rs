@@ -3,9 +3,11 @@
 //! Series stay for as long as their samples do. If everyone's new series were refused at the limit, one sender could keep all others from
 //! writing any for weeks. So each sender gets an hourly allowance from a reserve, which is enough for those that add few.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use storage::labels::SeriesHash;
 
 use crate::ingest::origin::Origins;
 use crate::system::mutex::Mutex;
@@ -32,29 +34,42 @@ struct Allowance {
     was_refused: bool,
 }
 
+/// One hash is remembered for this many bytes of an allowance, which is enough for several senders that use theirs up.
+const BYTES_PER_HASH: usize = 64;
+
+struct Period {
+    began: Instant,
+    senders: HashMap<Key, Allowance>,
+    /// The series that were charged. A write may be retried before it creates them.
+    charged: HashSet<SeriesHash>,
+}
+
 /// What each sender may still take from this node's reserve in the current period.
 pub struct Allowances {
     bytes_max: usize,
-    period: Mutex<(Instant, HashMap<Key, Allowance>)>,
+    period: Mutex<Period>,
 }
 
 impl Allowances {
     /// Each sender may take `bytes_max` in an hour, for series that are not exempt.
     pub fn new(bytes_max: usize) -> Allowances {
-        Allowances { bytes_max, period: Mutex::new((Instant::now(), HashMap::new())) }
+        Allowances { bytes_max, period: Mutex::new(Period { began: Instant::now(), senders: HashMap::new(), charged: HashSet::new() }) }
     }
 
-    fn take(&self, key @ (_, is_exempt): Key, bytes: usize, now: Instant) -> bool {
-        let (began, senders) = &mut *self.period.lock();
+    fn take(&self, key @ (_, is_exempt): Key, series: SeriesHash, bytes: usize, now: Instant) -> bool {
+        let Period { began, senders, charged } = &mut *self.period.lock();
         let new = |is_exempt, divisor| Allowance {
             bytes_left: self.bytes_max * if is_exempt { EXEMPT_FACTOR } else { 1 } / divisor,
             was_refused: false,
         };
         let age = now.saturating_duration_since(*began);
         if age >= PERIOD {
-            *began = now;
+            (*began, *charged) = (now, HashSet::new());
             senders.retain(|_, allowance| allowance.was_refused && age < 2 * PERIOD);
             senders.iter_mut().for_each(|((_, is_exempt), allowance)| *allowance = new(*is_exempt, REFUSED_DIVISOR));
+        }
+        if charged.contains(&series) {
+            return true;
         }
         if senders.len() >= SENDERS_MAX * (1 + usize::from(is_exempt)) && !senders.contains_key(&key) {
             return false;
@@ -62,7 +77,12 @@ impl Allowances {
         let allowance = senders.entry(key).or_insert_with(|| new(is_exempt, 1));
         let left = allowance.bytes_left.checked_sub(bytes);
         allowance.was_refused |= left.is_none();
-        left.map(|left| allowance.bytes_left = left).is_some()
+        let Some(left) = left else { return false };
+        allowance.bytes_left = left;
+        if charged.len() < self.bytes_max / BYTES_PER_HASH {
+            charged.insert(series);
+        }
+        true
     }
 }
 
@@ -84,8 +104,8 @@ impl Reserve {
 
     /// Whether a new series beyond the limits is accepted. `series` is its index in the write, `canonical` its labels, and `count` how many
     /// were accepted for its shard before. For `is_exempt`, see `SampleColumns::exempt_from_limits`.
-    pub fn admits(&self, series: usize, canonical: &[u8], is_exempt: bool, count: usize) -> bool {
-        let take = |sender| self.allowances.take((sender, is_exempt), storage::new_series_bytes_max(canonical), Instant::now());
+    pub fn admits(&self, series: usize, (hash, canonical): (SeriesHash, &[u8]), is_exempt: bool, count: usize) -> bool {
+        let take = |sender| self.allowances.take((sender, is_exempt), hash, storage::new_series_bytes_max(canonical), Instant::now());
         let has_allowance = || self.origins.sender_id(series).is_some_and(take);
         let ordinary_part = if self.has_all_shards { ORDINARY_PART } else { ORDINARY_PART_WITH_FEWER_SHARDS };
         match is_exempt {
@@ -102,14 +122,20 @@ mod tests {
     #[test]
     fn each_sender_has_its_own_allowance_in_each_period() {
         let (allowances, now) = (Allowances::new(100), Instant::now());
-        let take = |sender, bytes| allowances.take((sender, false), bytes, now);
+        let take = |sender, bytes| allowances.take((sender, false), rand::random(), bytes, now);
         let taken = [(1, 60), (1, 60), (2, 60), (1, 40), (1, 1), (3, 101)].map(|(sender, bytes)| take(sender, bytes));
         assert_eq!(taken, [true, false, true, true, false, false]);
         assert_eq!((10..10_000).filter(|sender| take(*sender, 1)).count(), SENDERS_MAX - 3);
-        assert!(take(2, 40) && allowances.take((1, true), 400, now));
-        let later = |sender, bytes, periods: u32| allowances.take((sender, false), bytes, now + periods * PERIOD);
+        assert!(take(2, 40) && allowances.take((1, true), rand::random(), 400, now));
+        let later = |sender, bytes, periods: u32| allowances.take((sender, false), rand::random(), bytes, now + periods * PERIOD);
         assert!(later(2, 100, 1) && later(1, 6, 1) && !later(3, 7, 1), "those that were refused get less");
         assert!(later(1, 100, 2) && !later(3, 7, 2) && later(3, 100, 4));
+    }
+
+    #[test]
+    fn a_series_is_charged_once_however_often_its_write_is_retried() {
+        let (allowances, now) = (Allowances::new(1000), Instant::now());
+        assert_eq!([7, 7, 7, 8, 9, 9].map(|series| allowances.take((1, false), series, 500, now)), [true, true, true, true, false, false]);
     }
 
     #[test]
@@ -119,7 +145,7 @@ mod tests {
         let admitted = |origins: Origins, used, remaining_count, is_exempt| {
             let allowances = Arc::new(Allowances::new(2 * storage::new_series_bytes_max(&labels)));
             let reserve = Reserve { allowances, origins: Arc::new(origins), used, remaining_count, has_all_shards: true };
-            (0..50).filter(|series| reserve.admits(*series, &labels, is_exempt, *series)).count()
+            (0..50).filter(|series| reserve.admits(*series, (*series as SeriesHash, &labels), is_exempt, *series)).count()
         };
         let parts = [0.0, 0.5, 0.7, 1.0];
         assert_eq!(parts.map(|used| admitted(Origins::of_rules(), used, 0, true)), [50, 8, 8, 0]);

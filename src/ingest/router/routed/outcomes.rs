@@ -23,7 +23,8 @@ impl Routed {
     /// Whether the reserve has room for a resolved series. A series may occur in a request many times; `taken` has those of its shard so far.
     pub(super) fn takes_reserve(&self, at: usize, taken: &mut HashSet<SeriesHash>) -> bool {
         let (series, hash) = (self.resolved.series[at] as usize, self.resolved.hashes[at]);
-        let admits = |it: &Reserve| it.admits(series, self.resolved.labels(at), self.columns.is_exempt_from_limits(series), taken.len());
+        let admits =
+            |it: &Reserve| it.admits(series, (hash, self.resolved.labels(at)), self.columns.is_exempt_from_limits(series), taken.len());
         taken.contains(&hash) || (self.reserve.as_ref().is_some_and(admits) && taken.insert(hash))
     }
 
