@@ -12,6 +12,17 @@ use super::attention::{Watch, peak_mib};
 use crate::support::*;
 
 #[tokio::test]
+async fn a_write_reaches_back_only_as_many_days_as_fit_into_memory() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--memory-limit", "1GiB", "--storage-retention", "100y"]).await?;
+    let client = cluster.client(1);
+    let write = async |days: i64| client.post("/api/v1/import/prometheus", &[], format!("m 1 {}\n", now_ms() - days * 86_400_000)).await;
+    expect_status(&write(2047).await?, 204);
+    let refused = write(2049).await?;
+    assert!(refused.status == 400 && refused.text().contains("memory_limit"), "{} {}", refused.status, refused.text());
+    cluster.finish()
+}
+
+#[tokio::test]
 async fn millions_of_empty_series_are_refused() -> TestResult {
     let cluster = one_node().await?;
     let client = cluster.client(1);

@@ -38,7 +38,6 @@ const FETCHED_AT_ONCE: usize = 64;
 /// The labels of series that are not in the cache are counted in steps of this size.
 const COUNTED_LABEL_BYTES: usize = 256 << 10;
 
-const TOO_OLD: &str = "out of bounds: the timestamp is older than retention (storage.retention)";
 const TOO_FAR_IN_FUTURE: &str = "out of bounds: the timestamp is too far in the future (ingest.future_limit)";
 const EXPIRED: &str = "older than this series is kept (storage.retention_by_selector)";
 
@@ -336,7 +335,7 @@ impl Routed {
         }
         for series in 0..self.columns.series_count() {
             if self.locations[series].shard != REFUSED.shard {
-                self.refuse_times(RefusalCause::TooOld, series, |t| t < oldest_ms, TOO_OLD);
+                self.refuse_times(RefusalCause::TooOld, series, |t| t < oldest_ms, self.bounds.too_old_reason());
                 self.refuse_times(RefusalCause::TooFarInFuture, series, |t| t > newest_ms, TOO_FAR_IN_FUTURE);
             }
         }
