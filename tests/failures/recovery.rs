@@ -140,6 +140,8 @@ async fn one_survivor_of_three_becomes_a_cluster_of_three_again() -> TestResult 
     })
     .await?;
     cluster.wait_ready().await?;
+    // It writes every second, and replicas are compared one after the other.
+    expect_status(&survivor.send("DELETE", "/config/v1/rules/team/kept", &[], "").await?, 202);
     cluster.wait_replicas_equal().await?;
     for name in ["sealed", "logged", "alone"] {
         assert_eq!(count(&cluster.client(joined), name, at + 1).await?, SERIES, "{name}");
