@@ -145,10 +145,18 @@ impl Frozen {
                 let names = Vec::from_iter(missing.iter().map(String::as_str));
                 job.write(names.len() as u64 * FAMILY_BYTES, || db.rocks.create_families(&names))?;
             }
-            for (key, writer) in writers {
+            let (mut writers, mut of_day) = (writers.into_iter().peekable(), Vec::new());
+            while let Some((key, writer)) = writers.next() {
                 sealing.uncommitted.push(key);
                 let bytes = writer.file_bytes() + FILE_BYTES_MIN;
-                tables.push(Arc::new(job.write(bytes, || writer.finish(&db.rocks, &mut encoder, &db.files, &db.table_memory))?));
+                let (table, mut files) = job.write(bytes, || writer.write(&db.rocks, &mut encoder, &db.files, &db.table_memory))?;
+                tables.push(Arc::new(table));
+                of_day.append(&mut files);
+                // Each ingestion syncs several files, and visits all column families.
+                if writers.peek().is_none_or(|(next, _)| day_of_bucket(next.bucket) != day_of_bucket(key.bucket)) {
+                    db.rocks.create_family(&key.family())?;
+                    db.rocks.ingest(&key.family(), std::mem::take(&mut of_day))?;
+                }
             }
             buckets = buckets.end..TimeBucket::MAX;
         }

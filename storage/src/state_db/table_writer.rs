@@ -202,9 +202,22 @@ impl TableWriter {
         Ok(())
     }
 
-    /// Writes the table into one sorted file, ingests it durably together with those spilled before, and returns the table. Its chunks stay
-    /// in memory unless some were spilled, or they or a series are very large.
-    pub fn finish(mut self, rocks: &Rocks, encoder: &mut Encoder, files: &SortedFiles, memory: &TableMemory) -> Result<SortedTable> {
+    /// [`Self::write`], and ingests the files durably.
+    pub fn finish(self, rocks: &Rocks, encoder: &mut Encoder, files: &SortedFiles, memory: &TableMemory) -> Result<SortedTable> {
+        let (table, paths) = self.write(rocks, encoder, files, memory)?;
+        rocks.create_family(&table.key.family())?;
+        rocks.ingest(&table.key.family(), paths).map(|()| table)
+    }
+
+    /// Writes the table into one sorted file. Returns the table, and that file after those spilled before, which the caller must ingest.
+    /// Its chunks stay in memory unless some were spilled, or they or a series are very large.
+    pub fn write(
+        mut self,
+        rocks: &Rocks,
+        encoder: &mut Encoder,
+        files: &SortedFiles,
+        memory: &TableMemory,
+    ) -> Result<(SortedTable, Vec<TemporaryFile>)> {
         let mut paths = std::mem::take(&mut self.spilled);
         let is_whole = paths.is_empty() && u32::try_from(self.bytes.len()).is_ok();
         if !paths.is_empty() {
@@ -216,16 +229,13 @@ impl TableWriter {
         if !(self.blocks.is_empty() && self.chunks.is_empty() && self.histograms.is_empty()) {
             paths.push(self.write_file(rocks, encoder, files)?);
         }
-        let family = self.key.family();
-        rocks.create_family(&family)?;
-        rocks.ingest(&family, paths)?;
         let bytes = self.spilled_bytes + self.bytes.len() as u64;
         if !is_whole || !memory.would_keep(bytes) || self.has_large_series() {
-            return Ok(SortedTable::on_disk(self.key, bytes, memory.clone()));
+            return Ok((SortedTable::on_disk(self.key, bytes, memory.clone()), paths));
         }
         let (floats, histograms) = (table(&self.bytes, self.chunks), table(&self.bytes, self.histograms));
         let chunks = RecentChunks::new(self.key.bucket, floats, histograms, self.blocks);
-        Ok(SortedTable::recent(self.key, bytes, chunks, memory.clone()))
+        Ok((SortedTable::recent(self.key, bytes, chunks, memory.clone()), paths))
     }
 
     /// See [`RECENT_SERIES_BYTES_MAX`]. The chunks must be sorted.
