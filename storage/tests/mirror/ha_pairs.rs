@@ -126,13 +126,14 @@ fn a_pair_that_begins_to_write_known_series_takes_little_more_than_was_counted()
     let [before, after] = [0, 1].map(|replica| {
         let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
         builder.set_ha_replica(replica, CONFIGURED_MS);
-        for number in 0..3000 {
+        // The tracker's table has just doubled.
+        for number in 0..3600 {
             builder.push_new(&canonical(&number.to_string()), BASE_MS + 15_000 * i64::from(replica), 1.0);
         }
         shard.apply(u64::from(replica) + 1, &payload(builder)).unwrap();
         shard.series_bytes()
     });
-    assert!(after < before + 3000 * 10, "from {before} to {after}");
+    assert!(after < before + 3600 * 10, "from {before} to {after}");
 }
 
 /// A batch of (replica, milliseconds) for the first series of a shard.

@@ -16,8 +16,8 @@ const INTERVAL_MS_UNKNOWN: u32 = 300_000;
 /// A series is forgotten when it got no sample in a whole period. Periods are counted by the timestamps of samples.
 const PERIOD_MS: i64 = 2 * INTERVAL_MS_MAX as i64;
 
-/// About the mean of [`HaTracker::memory_bytes`] for one series: between 112 and 224, as its table fills and doubles.
-pub(crate) const TRACKED_SERIES_BYTES: usize = 160;
+/// The most of [`HaTracker::memory_bytes`] for one series, just after its table has doubled. No limit on new series stops that growth.
+pub(crate) const TRACKED_SERIES_BYTES: usize = 224;
 
 /// The senders of each series that an HA pair writes.
 #[derive(Clone, Debug, Default)]
