@@ -205,7 +205,7 @@ ingest:
   # in the same way, until series expire or are deleted. 0: a third of memory_limit. Scrape caches may take
   # half as much again, or scraping.bytes_in_flight_max if that is more. A reserve of a quarter more is for `up`, ALERTS and
   # a few new series of each sender; see limits.md. A series that has expired or was deleted still counts 20 bytes.
-  # A shard may have 8/7 of an equal part.
+  # The limit is reached once a shard has taken an equal part of it.
   series_bytes_max: 0
   # Maximum number of series with samples today that match a selector. Series that were created today with older samples count too,
   # so raise it for a backfill or a restore. A count that takes over 5 ms is reused for 50 times as long, so such a limit is approximate.
@@ -214,7 +214,7 @@ ingest:
   series_max_by_selector: ""
   # Deduplication for an HA pair of Prometheus servers that write here: set it to their shortest scrape interval. Each series' own interval
   # is learnt from its samples. The first sample to arrive for each scrape is stored, so one server fills the other's gaps. 0s: disabled.
-  # With it, every series counts 160 to 224 bytes more against series_bytes_max. Check that there is room before you turn it on.
+  # With it, every series counts 224 bytes more against series_bytes_max. Check that there is room before you turn it on.
   dedup_interval: 0s
   # The external label in which the two differ; series are stored without it. No target may have a label of this name.
   dedup_label: __replica__

@@ -37,13 +37,16 @@ pub enum WriteError {
     /// The leader's disk is nearly full, and no other node could take over; nothing was done. Answer 503 with Retry-After.
     #[error("the disk of the leader of {what} is nearly full")]
     DiskFull { what: String },
-    /// Only from [`crate::Node::write_without_lookups`]: applying the batch may read stored samples. Nothing was written.
+    /// Only with [`crate::WriteConditions::without_lookups`]: applying the batch may read stored samples. Nothing was written.
     #[error("the write must be compared with stored samples")]
     NeedsLookups,
-    /// Only from [`crate::Node::write_without_lookups`]: the leader's [`crate::Node::delayed_write_rate`], divided by the batch's
+    /// Only with [`crate::WriteConditions::without_lookups`]: the leader's [`crate::Node::delayed_write_rate`], divided by the batch's
     /// [`storage::Reader::head_growth_factor`]. Nothing was written.
     #[error("seals are behind, and each node may write {rate} bytes per second")]
     Delayed { rate: u64 },
+    /// Only with [`crate::WriteConditions::series_bytes_max`]. This attempt has written nothing.
+    #[error("new series have reached ingest.series_bytes_max during this write; try again to store the known series")]
+    SeriesFull,
     /// This node is stopping; retry on another one.
     #[error("this node is shutting down")]
     ShuttingDown,

@@ -51,4 +51,4 @@ pub use rate_limited_log::RateLimitedLog;
 pub use settings::Settings;
 pub use space::Space;
 pub use transport::peers::PeerChannel;
-pub use types::{EntryAt, GroupId, LogLine, META_GROUP, NodeId, ShardId, Written, group_of, shard_of};
+pub use types::{EntryAt, GroupId, LogLine, META_GROUP, NodeId, ShardId, WriteConditions, Written, group_of, shard_of};

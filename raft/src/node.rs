@@ -47,7 +47,7 @@ use crate::space::Space;
 use crate::transport::gate::GateLayer;
 use crate::transport::incoming;
 use crate::transport::peers::{Lane, MESSAGE_BYTES_MAX, PeerChannel, Peers, StampCheck};
-use crate::types::{GroupId, LogLine, META_GROUP, NodeId, ShardId, Written, group_of};
+use crate::types::{GroupId, LogLine, META_GROUP, NodeId, ShardId, WriteConditions, Written, group_of};
 
 /// A running node.
 pub struct Node {
@@ -189,13 +189,12 @@ impl Node {
     /// Replicates a batch for a shard and returns the outcome of applying it. On return it is durable on a majority and applied on the
     /// leader.
     pub async fn write(&self, shard: ShardId, payload: Bytes, deadline: Instant) -> Result<Written, WriteError> {
-        self.context.proposals.write(shard, payload, false, deadline).await
+        self.write_if(shard, payload, WriteConditions::default(), deadline).await
     }
 
-    /// Like [`Self::write`], but fails with [`WriteError::NeedsLookups`] if the leader may have to read stored samples, which can be slow.
-    /// It fails with [`WriteError::Delayed`] while the leader's seals are behind. Neither is checked if the first node asked does not answer.
-    pub async fn write_without_lookups(&self, shard: ShardId, payload: Bytes, deadline: Instant) -> Result<Written, WriteError> {
-        self.context.proposals.write(shard, payload, true, deadline).await
+    /// Like [`Self::write`], if the leader finds the conditions met.
+    pub async fn write_if(&self, shard: ShardId, payload: Bytes, only: WriteConditions, deadline: Instant) -> Result<Written, WriteError> {
+        self.context.proposals.write(shard, payload, only, deadline).await
     }
 
     /// Returns the error of [`Self::write`] once the shard's quorum counts as lost. For writes that are queued elsewhere.
@@ -247,7 +246,7 @@ impl Node {
     }
 
     /// The bytes that count against the limit on series: the memory of those on this node, or more if its shards are uneven. This node may
-    /// lack a shard or lag in it, so no shard may have over 8/7 of an equal part on the node with the most replicas.
+    /// lack a shard or lag in it, so no shard may have more than an equal part on the node with the most replicas.
     pub fn series_bytes(&self) -> usize {
         series_memory::series_bytes(&self.context.common)
     }

@@ -30,7 +30,7 @@ use crate::space::Space;
 use crate::state_machine::snapshot::Snapshot;
 use crate::transport::peers::check_format_version;
 use crate::transport::transfer::{self, Head};
-use crate::types::{GroupId, META_GROUP, Proposed, TypeConfig, Vote, shard_of};
+use crate::types::{GroupId, META_GROUP, Proposed, TypeConfig, Vote, WriteConditions, shard_of};
 use crate::{convert, identity};
 
 /// Answers of one forwarding stream that wait to be sent.
@@ -240,7 +240,9 @@ impl RaftPeer for RaftService {
                         return;
                     };
                     let proposal = Proposal { batch_id, payload: request.payload };
-                    let proposing = context.proposals.propose_here(request.group, proposal, request.without_lookups);
+                    let series_bytes_max = request.series_bytes_max.map(|bytes| bytes as usize);
+                    let conditions = WriteConditions { without_lookups: request.without_lookups, series_bytes_max };
+                    let proposing = context.proposals.propose_here(request.group, proposal, conditions);
                     let result = tokio::time::timeout(limit, proposing).await.unwrap_or(Err(Rejected::Unknown));
                     let _ = answers.send(Ok(forward::answer_to_proto(request.id, result))).await;
                 });

@@ -73,6 +73,17 @@ pub struct Applied {
     pub entry: EntryAt,
 }
 
+/// What a shard's leader checks before it proposes a batch. The default asks for nothing.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct WriteConditions {
+    /// Fail with [`crate::WriteError::NeedsLookups`] if the leader may have to read stored samples, which can be slow, and with
+    /// [`crate::WriteError::Delayed`] while its seals are behind. Neither is checked if the first node asked does not answer.
+    pub without_lookups: bool,
+    /// Fail with [`crate::WriteError::SeriesFull`] if the batch has a new series, and the shard has used its part of so many bytes for each
+    /// node's series. The sender's own replica cannot tell, because it lags.
+    pub series_bytes_max: Option<usize>,
+}
+
 /// A batch of a shard that was applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Written {

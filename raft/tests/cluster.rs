@@ -14,6 +14,8 @@ use support::{Cluster, settings};
 use tls::NodeTls;
 use tonic::Code;
 
+const WITHOUT_LOOKUPS: raft::WriteConditions = raft::WriteConditions { without_lookups: true, series_bytes_max: None };
+
 #[test]
 fn three_nodes_found_a_cluster_and_replicate() {
     support::run(async {
@@ -31,7 +33,7 @@ fn a_write_without_lookups_is_refused_beside_sealed_samples_and_leaves_nothing()
     support::run(async {
         let cluster = Cluster::found(21_150, 3, settings()).await;
         let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
-        let write = async |node, tag| cluster.node(node).write_without_lookups(0, support::batch(tag), deadline).await;
+        let write = async |node, tag| cluster.node(node).write_if(0, support::batch(tag), WITHOUT_LOOKUPS, deadline).await;
         cluster.write(1, "stored", 1).await;
         for node in 1..=3 {
             assert_eq!(write(node, "stored 0").await.unwrap().outcome.duplicates, 1);
@@ -165,7 +167,7 @@ fn a_leader_whose_seals_are_behind_tells_other_nodes_the_rate_for_writes() {
         }
         let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
         for node in 1..=3 {
-            let written = cluster.node(node).write_without_lookups(0, support::batch("small"), deadline).await;
+            let written = cluster.node(node).write_if(0, support::batch("small"), WITHOUT_LOOKUPS, deadline).await;
             assert!(matches!(written, Err(raft::WriteError::Delayed { rate: 1.. })), "node {node}");
         }
         cluster.stop().await;
@@ -207,6 +209,24 @@ fn a_leader_without_memory_for_series_refuses_only_new_ones() {
         for node in 1..=3 {
             assert!(matches!(write(node, "new").await, Err(raft::WriteError::Refused { .. })), "node {node}");
             assert_eq!(write(node, "known").await.unwrap().outcome.duplicates, 1);
+        }
+        cluster.stop().await;
+    });
+}
+
+#[test]
+fn a_sender_can_name_a_lower_limit_for_new_series() {
+    support::run(async {
+        let cluster = Cluster::found(21_730, 3, settings()).await;
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
+        let write = async |node, tag: &str, bytes| {
+            let conditions = raft::WriteConditions { series_bytes_max: Some(bytes), ..Default::default() };
+            cluster.node(node).write_if(0, support::batch(tag), conditions, deadline).await
+        };
+        write(1, "known", 1 << 20).await.unwrap();
+        for node in 1..=3 {
+            assert_eq!(write(node, "new", 1).await, Err(raft::WriteError::SeriesFull), "node {node}");
+            assert_eq!(write(node, "known", 1).await.unwrap().outcome.duplicates, 1);
         }
         cluster.stop().await;
     });

@@ -10,8 +10,18 @@ use crate::system::memory_limiter;
 /// `memory_limit`, so that they cannot fill it with those.
 const MEMORY_FOR_A_DAY: usize = 512 << 10;
 
-fn age_max_ms() -> i64 {
-    ((memory_limiter::limit() / MEMORY_FOR_A_DAY) as i64).saturating_mul(86_400_000)
+/// The index has a set of series for each day, which grows when known series get samples in further days. So a node whose series have
+/// used up their memory takes no backfill beyond the default retention.
+const AGE_MAX_WHILE_FULL: Duration = Duration::from_hours(15 * 24);
+
+const BEYOND_RETENTION: &str = "out of bounds: the timestamp is older than retention (storage.retention)";
+const BEYOND_MEMORY: &str =
+    "out of bounds: the timestamp is older than 2048 days for each GiB of memory_limit; raise that for such a backfill";
+const BEYOND_SERIES_MEMORY: &str =
+    "out of bounds: the timestamp is older than 15 days, and ingest.series_bytes_max is reached; raise that for such a backfill";
+
+fn ms(duration: Duration) -> i64 {
+    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
 
 /// The inclusive range of timestamps that a request may contain.
@@ -19,24 +29,31 @@ fn age_max_ms() -> i64 {
 pub struct Bounds {
     pub oldest_ms: i64,
     pub newest_ms: i64,
+    /// Why a sample before `oldest_ms` is rejected.
+    pub too_old_reason: &'static str,
 }
 
 impl Bounds {
     /// The timestamps that are accepted now. `retention` is `storage.retention`.
     pub fn now(retention: Duration, settings: &IngestSettings) -> Bounds {
-        let ms = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
-        Bounds {
-            oldest_ms: clock::earliest_now_ms().saturating_sub(ms(retention).min(age_max_ms())),
-            newest_ms: clock::latest_now_ms().saturating_add(ms(settings.future_limit)),
+        let newest_ms = clock::latest_now_ms().saturating_add(ms(settings.future_limit));
+        let days_max =
+            Duration::from_hours(24).saturating_mul(u32::try_from(memory_limiter::limit() / MEMORY_FOR_A_DAY).unwrap_or(u32::MAX));
+        let unbounded = Bounds { oldest_ms: i64::MIN, newest_ms, too_old_reason: BEYOND_RETENTION };
+        match retention <= days_max {
+            true => unbounded.within(retention, BEYOND_RETENTION),
+            false => unbounded.within(days_max, BEYOND_MEMORY),
         }
     }
 
-    /// Why a sample before `oldest_ms` is rejected.
-    pub fn too_old_reason(&self) -> &'static str {
-        match self.newest_ms.saturating_sub(self.oldest_ms) > age_max_ms() {
-            true => "out of bounds: the timestamp is older than 2048 days for each GiB of memory_limit; raise that for such a backfill",
-            false => "out of bounds: the timestamp is older than retention (storage.retention)",
-        }
+    /// The same for a node that has reached `ingest.series_bytes_max`.
+    pub fn while_full(retention: Duration, settings: &IngestSettings) -> Bounds {
+        let bounds = Bounds::now(retention, settings);
+        if retention <= AGE_MAX_WHILE_FULL { bounds } else { bounds.within(AGE_MAX_WHILE_FULL, BEYOND_SERIES_MEMORY) }
+    }
+
+    fn within(self, age_max: Duration, too_old_reason: &'static str) -> Bounds {
+        Bounds { oldest_ms: clock::earliest_now_ms().saturating_sub(ms(age_max)), too_old_reason, ..self }
     }
 
     #[inline]

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::join_all;
-use raft::{Node, WriteError, Written};
+use raft::{Node, WriteConditions, WriteError, Written};
 use storage::PartOutcome;
 use storage::batch::ConflictPolicy;
 use storage::labels::ShardId;
@@ -15,8 +15,8 @@ use storage::labels::ShardId;
 use crate::fairness::Client;
 use crate::ingest::budget::WriteMemory;
 use crate::ingest::dry_run::{DryRuns, Part, first_part_elsewhere};
-use crate::ingest::router::{Routed, Router};
-use crate::ingest::series_limit::{self, SeriesLimits};
+use crate::ingest::router::{Room, Routed, Router};
+use crate::ingest::series_limit::SeriesLimits;
 use crate::ingest::shard_encoder::{ShardBatch, by_shard};
 use crate::ingest::shard_queue::{ShardQueue, Turn};
 use crate::ingest::write_report::{ShardEntry, WriteFailure, WriteReport, is_accounted, merge, unaccounted, unavailable};
@@ -44,8 +44,6 @@ pub struct Commit<'a> {
     pub conflicts: ConflictPolicy,
     /// Whether a second value for one timestamp counts as a lost sample.
     pub reports_conflicts: bool,
-    /// Whether there was memory for new series when the request began.
-    pub had_series_memory: bool,
     /// Whether all samples are from one client or target, so that refusing them harms nobody else.
     pub has_one_sender: bool,
 }
@@ -172,7 +170,7 @@ impl Committer {
         let (mut total, mut last) = (PartOutcome::default(), None);
         for batch in batches {
             let shard = batch.shard;
-            let Written { outcome, entry } = self.commit_batch(batch, routed.had_room(shard), commit).await?;
+            let Written { outcome, entry } = self.commit_batch(batch, routed.room(shard), commit).await?;
             if outcome.unknown_series == 0 {
                 merge(&mut total, outcome);
                 last = Some(ShardEntry { shard, entry });
@@ -180,7 +178,7 @@ impl Committer {
             }
             let mut again = PartOutcome::default();
             for batch in self.router.encode_again(routed, shard, commit.conflicts, commit.memory)? {
-                let Written { outcome, entry } = self.commit_batch(batch, Some(false), commit).await?;
+                let Written { outcome, entry } = self.commit_batch(batch, routed.room(shard), commit).await?;
                 if outcome.unknown_series > 0 {
                     return Err(unaccounted(shard, &outcome));
                 }
@@ -193,8 +191,8 @@ impl Committer {
         Ok((total, last))
     }
 
-    /// Commits a batch, in parts if its lookups take long. Returns the log entry of the last part. See [`Routed::had_room`].
-    async fn commit_batch(&self, batch: ShardBatch, had_room: Option<bool>, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
+    /// Commits a batch, in parts if its lookups take long. Returns the log entry of the last part.
+    async fn commit_batch(&self, batch: ShardBatch, room: Room, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
         let (shard, is_large, mut payload) = (batch.shard, batch.is_large(), batch.payload.clone());
         let queue = Arc::clone(self.queues.lock().entry(shard).or_insert_with(|| Arc::new(ShardQueue::new(self.timeout))));
         let mut delay = Delay::of(&batch, &queue, commit.client);
@@ -205,6 +203,8 @@ impl Committer {
         let mut has_dry_run = self.node.replica_for_estimates(shard).is_some();
         // Replicas seal at different moments, so the local one does not know the leader's head, or what the leader must read from disk.
         let (mut asks_leader, mut is_slow_at_leader) = (!has_dry_run || !self.node.leads(shard), false);
+        let series_bytes_max = (room != Room::ForNone).then(|| self.limits.bytes_max_without_reserve());
+        let conditions = |without_lookups| WriteConditions { without_lookups, series_bytes_max };
         loop {
             let Part { payload: part, has_lookups, is_slow, is_too_slow, rest } = match has_dry_run {
                 true => self.first_part(shard, payload.clone(), commit.client.id()).await?,
@@ -218,9 +218,9 @@ impl Committer {
             // New series count against their limit only once they are applied, so few may be under way.
             let weight = (batch.weight() + batch.label_bytes as u64).max(part.len() as u64 / BYTES_PER_WEIGHT_MAX);
             let turn = self.turn(shard, &queue, weight, is_large || is_slow || is_slow_at_leader, commit).await?;
-            self.check_series_limits(&batch, had_room, commit, &turn).await?;
+            self.check_series_limits(&batch, room, &turn).await?;
             let answer = match std::mem::take(&mut asks_leader) {
-                true => Some(self.node.write_without_lookups(shard, part.clone(), turn.deadline).await),
+                true => Some(self.node.write_if(shard, part.clone(), conditions(true), turn.deadline).await),
                 false => None,
             };
             let written = match answer {
@@ -233,10 +233,15 @@ impl Committer {
                     (asks_leader, has_dry_run) = (!delay.wait_at_leaders_rate(rate, self.timeout).await?, true);
                     continue;
                 }
-                None | Some(Err(WriteError::NeedsLookups)) => self.node.write(shard, part.clone(), turn.deadline).await,
+                None | Some(Err(WriteError::NeedsLookups)) => {
+                    self.node.write_if(shard, part.clone(), conditions(false), turn.deadline).await
+                }
                 Some(written) => written,
             };
             self.metrics.ingest.batch_bytes.add(part.len() as u64);
+            if written == Err(WriteError::SeriesFull) {
+                self.limits.set_leader_full();
+            }
             let written = written.map_err(unavailable)?;
             queue.committed(turn);
             merge(&mut outcome, written.outcome);
@@ -248,41 +253,31 @@ impl Committer {
         }
     }
 
-    /// Fails if the batch has new series and a limit was reached meanwhile. A retry then stores the existing series, and names the rest.
-    async fn check_series_limits(
-        &self,
-        batch: &ShardBatch,
-        had_room: Option<bool>,
-        commit: &Commit<'_>,
-        turn: &Turn<'_>,
-    ) -> Result<(), WriteFailure> {
-        let is_full = match batch.label_bytes {
-            0 => false,
-            _ if batch.has_many_labels() => Box::pin(self.wait_for_series_limits(batch.shard, had_room, commit, turn)).await?,
-            _ => self.has_become_full(batch.shard, had_room == Some(true), commit).await == Some(true),
+    /// Fails if the batch has new series, and another node that looks up this shard's series has reached a limit meanwhile. A retry then
+    /// stores the existing series, and names the rest. The leader checks only `ingest.series_bytes_max`.
+    async fn check_series_limits(&self, batch: &ShardBatch, room: Room, turn: &Turn<'_>) -> Result<(), WriteFailure> {
+        let is_full = match room {
+            _ if batch.label_bytes == 0 => false,
+            Room::ForAll | Room::Unknown if batch.has_many_labels() => Box::pin(self.wait_for_series_limits(batch.shard, turn)).await?,
+            Room::ForAll => self.has_become_full(batch.shard).await == Some(true),
+            _ => false,
         };
         if is_full { Err(WriteFailure::Unavailable(SERIES_FULL.to_owned())) } else { Ok(()) }
     }
 
-    /// Whether a limit on series was reached after the request's lookups. `None` if only other nodes can tell, and none does in time.
-    async fn has_become_full(&self, shard: ShardId, had_room: bool, commit: &Commit<'_>) -> Option<bool> {
-        if self.node.replica_for_lookups(shard).is_none() {
-            return if had_room { Box::pin(self.router.is_full_elsewhere(shard)).await } else { Some(false) };
+    /// False if this node looks up the shard's series itself. `None` if no other answers in time.
+    async fn has_become_full(&self, shard: ShardId) -> Option<bool> {
+        match self.node.replica_for_lookups(shard) {
+            Some(_) => Some(false),
+            None => Box::pin(self.router.is_full_elsewhere(shard)).await,
         }
-        Some(commit.had_series_memory && self.limits.excess_bytes(&self.node) > Some(series_limit::excess_bytes_max()))
     }
 
     /// [`Self::has_become_full`] for a batch that must not pass unchecked: whoever sends many can also keep lookups from being answered.
-    async fn wait_for_series_limits(
-        &self,
-        shard: ShardId,
-        had_room: Option<bool>,
-        commit: &Commit<'_>,
-        turn: &Turn<'_>,
-    ) -> Result<bool, WriteFailure> {
+    async fn wait_for_series_limits(&self, shard: ShardId, turn: &Turn<'_>) -> Result<bool, WriteFailure> {
         let asking = async {
             loop {
-                match self.has_become_full(shard, had_room != Some(false), commit).await {
+                match self.has_become_full(shard).await {
                     Some(is_full) => return is_full,
                     None => tokio::time::sleep(Duration::from_millis(100)).await,
                 }

@@ -26,7 +26,7 @@ use crate::ingest::topology::Topology;
 use crate::ingest::write_report::WriteFailure;
 use crate::peers::Peers;
 use crate::self_metrics::SelfMetrics;
-pub use routed::Routed;
+pub use routed::{Room, Routed};
 use sent_metadata::SentMetadata;
 use series_cache::{KeyHasher, SeriesCache};
 
@@ -95,7 +95,10 @@ impl Router {
         memory.resize(needed(&columns))?;
         let dedup = Some(&self.settings.dedup).filter(|dedup| may_be_ha_pair && !dedup.interval.is_zero());
         dedup.inspect(|dedup| columns.leave_out(Arc::clone(&dedup.label)));
-        let bounds = Bounds::now(self.retention.longest, &self.settings);
+        let bounds = match self.node.series_bytes() < self.settings.series_limits.series_bytes_max {
+            true => Bounds::now(self.retention.longest, &self.settings),
+            false => Bounds::while_full(self.retention.longest, &self.settings),
+        };
         let mut routed = Routed::new(columns, body, topology, bounds, &self.cache, &self.hasher)?;
         routed.begin_refusals(origins.part_starts());
         dedup.inspect(|dedup| routed.find_ha_replicas(dedup.interval));
@@ -103,10 +106,10 @@ impl Router {
         memory.resize(needed(routed.columns()))?;
         routed.reserve = (routed.cache_misses() > 0).then(|| self.limits.reserve(&self.node, topology.shards, origins));
         routed.resolve(&self.cache, memory, |shard, hashes, ids| {
-            self.node
-                .replica_for_lookups(shard)
-                .map(|replica| self.limits.look_up(&self.node, &replica, topology.shards, hashes, ids))
-                .is_some()
+            let Some(replica) = self.node.replica_for_lookups(shard) else { return false };
+            self.limits.look_up(&self.node, &replica, topology.shards, hashes, ids);
+            self.limits.limit_if_leader_full(ids);
+            true
         })?;
         routed.leave_out_expired(&self.retention.by_selector, clock::earliest_now_ms());
         self.metrics.ingest.route.observe_since(start);
@@ -127,7 +130,8 @@ impl Router {
         let answers = answers.await;
         for (part, answer) in parts.into_iter().zip(answers) {
             match answer {
-                Ok(Ok(ids)) => {
+                Ok(Ok(mut ids)) => {
+                    self.limits.limit_if_leader_full(&mut ids);
                     routed.learn(&self.cache, &part, &ids);
                     continue;
                 }

@@ -24,6 +24,9 @@ pub const OVER_LIMIT: SeriesId = UNKNOWN_SERIES - 1;
 const RESERVE_DIVISOR: usize = 4;
 /// A sender's allowance is `ingest.series_bytes_max`, or its default if that is less, divided by this.
 const ALLOWANCE_DIVISOR: usize = 64;
+/// After a shard's leader has refused new series, this node counts as full for so long: its own replicas may take less than the leader's.
+/// Senders retry much sooner, and then store their known series.
+const LEADER_FULL_TIME: Duration = Duration::from_secs(60);
 /// A series with a sample within this time is active. The time is widened to the UTC days that it touches.
 const ACTIVE_WINDOW_MS: i64 = 3_600_000;
 /// A selector's count that takes more CPU time is not repeated for each write.
@@ -63,13 +66,38 @@ impl SlowCounts {
 pub struct SeriesLimits {
     slow_counts: SlowCounts,
     allowances: Arc<Allowances>,
+    /// When a shard's leader last refused new series.
+    leader_full_at: Mutex<Option<Instant>>,
     settings: SeriesLimitSettings,
 }
 
 impl SeriesLimits {
     pub fn new(settings: SeriesLimitSettings) -> SeriesLimits {
         let allowance = memory_limiter::capped(settings.series_bytes_max, 3) / ALLOWANCE_DIVISOR;
-        SeriesLimits { slow_counts: SlowCounts::default(), allowances: Arc::new(Allowances::new(allowance)), settings }
+        let (slow_counts, leader_full_at) = Default::default();
+        SeriesLimits { slow_counts, allowances: Arc::new(Allowances::new(allowance)), leader_full_at, settings }
+    }
+
+    /// Where a shard's leader refuses new series that are not from the [`Reserve`]. Writes in progress may exceed the limit a little.
+    pub fn bytes_max_without_reserve(&self) -> usize {
+        self.settings.series_bytes_max.saturating_add(memory_limiter::capped(64 << 20, 256))
+    }
+
+    /// Records that a leader has found [`Self::bytes_max_without_reserve`] reached.
+    pub fn set_leader_full(&self) {
+        *self.leader_full_at.lock() = Some(Instant::now());
+    }
+
+    /// Marks the new series in the result of a lookup as [`OVER_LIMIT`] if that was recently. Not for answers to other nodes, which use
+    /// their reserve only once they count as full themselves.
+    pub fn limit_if_leader_full(&self, ids: &mut [SeriesId]) {
+        if ids.contains(&UNKNOWN_SERIES) && self.is_leader_full() {
+            ids.iter_mut().filter(|id| **id == UNKNOWN_SERIES).for_each(|id| *id = OVER_LIMIT);
+        }
+    }
+
+    fn is_leader_full(&self) -> bool {
+        self.leader_full_at.lock().is_some_and(|at| at.elapsed() < LEADER_FULL_TIME)
     }
 
     /// Fills `ids` with the ids of a shard's series, in the order of `hashes`: [`UNKNOWN_SERIES`] for a new series, [`OVER_LIMIT`] for one
@@ -117,7 +145,7 @@ impl SeriesLimits {
 
     /// The reserve for a write. A shard without a local replica is assumed to be as full as a local one.
     pub fn reserve(&self, node: &Node, shards: u32, origins: &Arc<Origins>) -> Reserve {
-        let excess = self.excess_bytes(node);
+        let excess = self.excess_bytes(node).or(self.is_leader_full().then_some(0));
         let of_series = excess.unwrap_or(0) as f64 / (self.settings.series_bytes_max / RESERVE_DIVISOR).max(1) as f64;
         let used = match (memory_limiter::is_above_hard_limit(), memory_limiter::is_exhausted()) {
             (true, _) => 1.0,
@@ -127,8 +155,7 @@ impl SeriesLimits {
         // A node with room cannot tell which limit another node has reached.
         let replicas = (0..shards).filter_map(|shard| excess.and_then(|_| node.replica(shard)));
         let remaining_count = replicas.map(|replica| self.remaining_count(&replica, shards)).min().unwrap_or(0);
-        let has_all_shards = excess.is_some() && (0..shards).all(|shard| node.replica(shard).is_some());
-        Reserve { allowances: Arc::clone(&self.allowances), origins: Arc::clone(origins), used, remaining_count, has_all_shards }
+        Reserve { allowances: Arc::clone(&self.allowances), origins: Arc::clone(origins), used, remaining_count, shards }
     }
 
     /// Whether there are limits by selector.
@@ -148,11 +175,6 @@ impl SeriesLimits {
             entered: HashSet::new(),
         }
     }
-}
-
-/// How far writes in progress may exceed `ingest.series_bytes_max` before they are stopped.
-pub fn excess_bytes_max() -> usize {
-    memory_limiter::capped(64 << 20, 256)
 }
 
 /// Where a shard's leader refuses all new series, whatever their sender has checked: beyond the reserve, and the writes in progress.

@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use storage::labels::SeriesHash;
+use storage::labels::{self, SeriesHash, ShardId};
 
 use crate::ingest::origin::Origins;
 use crate::system::mutex::Mutex;
@@ -19,15 +19,14 @@ const SENDERS_MAX: usize = 4096;
 const FREE_PART: f64 = 1.0 / 16.0;
 /// Other series may take this part.
 const ORDINARY_PART: f64 = 2.0 / 3.0;
-/// The same on a node that lacks shards. Another node's series can take 8/7 of its own, and that one must not have to refuse whole batches.
-const ORDINARY_PART_WITH_FEWER_SHARDS: f64 = 1.0 / 3.0;
 /// Exempt series have their own allowance, which is larger by this factor.
 const EXEMPT_FACTOR: usize = 4;
 /// After a period in which a sender was refused, its allowance is divided by this. Whoever has filled the memory usually keeps sending.
 const REFUSED_DIVISOR: usize = 16;
 
-/// A sender, and whether its series are exempt from the limits.
-type Key = (u64, bool);
+/// A sender, a shard, and whether the series are exempt from the limits. The fullest shard decides how much of the reserve is used, so
+/// each has an equal part of a sender's allowance.
+type Key = (u64, ShardId, bool);
 
 struct Allowance {
     bytes_left: usize,
@@ -56,22 +55,23 @@ impl Allowances {
         Allowances { bytes_max, period: Mutex::new(Period { began: Instant::now(), senders: HashMap::new(), charged: HashSet::new() }) }
     }
 
-    fn take(&self, key @ (_, is_exempt): Key, series: SeriesHash, bytes: usize, now: Instant) -> bool {
+    fn take(&self, (sender, is_exempt): (u64, bool), (series, shards): (SeriesHash, u32), bytes: usize, now: Instant) -> bool {
+        let key = (sender, labels::shard_of(series, shards), is_exempt);
         let Period { began, senders, charged } = &mut *self.period.lock();
         let new = |is_exempt, divisor| Allowance {
-            bytes_left: self.bytes_max * if is_exempt { EXEMPT_FACTOR } else { 1 } / divisor,
+            bytes_left: self.bytes_max * if is_exempt { EXEMPT_FACTOR } else { 1 } / divisor / shards as usize,
             was_refused: false,
         };
         let age = now.saturating_duration_since(*began);
         if age >= PERIOD {
             (*began, *charged) = (now, HashSet::new());
             senders.retain(|_, allowance| allowance.was_refused && age < 2 * PERIOD);
-            senders.iter_mut().for_each(|((_, is_exempt), allowance)| *allowance = new(*is_exempt, REFUSED_DIVISOR));
+            senders.iter_mut().for_each(|((.., is_exempt), allowance)| *allowance = new(*is_exempt, REFUSED_DIVISOR));
         }
         if charged.contains(&series) {
             return true;
         }
-        if senders.len() >= SENDERS_MAX * (1 + usize::from(is_exempt)) && !senders.contains_key(&key) {
+        if senders.len() >= SENDERS_MAX * shards as usize * (1 + usize::from(is_exempt)) && !senders.contains_key(&key) {
             return false;
         }
         let allowance = senders.entry(key).or_insert_with(|| new(is_exempt, 1));
@@ -94,8 +94,7 @@ pub struct Reserve {
     pub used: f64,
     /// How many more series the limits on their number allow in a shard. Those limits have no allowances.
     pub remaining_count: usize,
-    /// Whether this node has a replica of every shard.
-    pub has_all_shards: bool,
+    pub shards: u32,
 }
 
 impl Reserve {
@@ -105,12 +104,12 @@ impl Reserve {
     /// Whether a new series beyond the limits is accepted. `series` is its index in the write, `canonical` its labels, and `count` how many
     /// were accepted for its shard before. For `is_exempt`, see `SampleColumns::exempt_from_limits`.
     pub fn admits(&self, series: usize, (hash, canonical): (SeriesHash, &[u8]), is_exempt: bool, count: usize) -> bool {
-        let take = |sender| self.allowances.take((sender, is_exempt), hash, storage::new_series_bytes_max(canonical), Instant::now());
+        let bytes = storage::new_series_bytes_max(canonical);
+        let take = |sender| self.allowances.take((sender, is_exempt), (hash, self.shards), bytes, Instant::now());
         let has_allowance = || self.origins.sender_id(series).is_some_and(take);
-        let ordinary_part = if self.has_all_shards { ORDINARY_PART } else { ORDINARY_PART_WITH_FEWER_SHARDS };
         match is_exempt {
             true => self.used < FREE_PART || (self.used < 1.0 && has_allowance()),
-            false => self.used < ordinary_part && count < self.remaining_count && has_allowance(),
+            false => self.used < ORDINARY_PART && count < self.remaining_count && has_allowance(),
         }
     }
 }
@@ -122,12 +121,12 @@ mod tests {
     #[test]
     fn each_sender_has_its_own_allowance_in_each_period() {
         let (allowances, now) = (Allowances::new(100), Instant::now());
-        let take = |sender, bytes| allowances.take((sender, false), rand::random(), bytes, now);
+        let take = |sender, bytes| allowances.take((sender, false), (rand::random(), 1), bytes, now);
         let taken = [(1, 60), (1, 60), (2, 60), (1, 40), (1, 1), (3, 101)].map(|(sender, bytes)| take(sender, bytes));
         assert_eq!(taken, [true, false, true, true, false, false]);
         assert_eq!((10..10_000).filter(|sender| take(*sender, 1)).count(), SENDERS_MAX - 3);
-        assert!(take(2, 40) && allowances.take((1, true), rand::random(), 400, now));
-        let later = |sender, bytes, periods: u32| allowances.take((sender, false), rand::random(), bytes, now + periods * PERIOD);
+        assert!(take(2, 40) && allowances.take((1, true), (rand::random(), 1), 400, now));
+        let later = |sender, bytes, periods: u32| allowances.take((sender, false), (rand::random(), 1), bytes, now + periods * PERIOD);
         assert!(later(2, 100, 1) && later(1, 6, 1) && !later(3, 7, 1), "those that were refused get less");
         assert!(later(1, 100, 2) && !later(3, 7, 2) && later(3, 100, 4));
     }
@@ -135,7 +134,17 @@ mod tests {
     #[test]
     fn a_series_is_charged_once_however_often_its_write_is_retried() {
         let (allowances, now) = (Allowances::new(1000), Instant::now());
-        assert_eq!([7, 7, 7, 8, 9, 9].map(|series| allowances.take((1, false), series, 500, now)), [true, true, true, true, false, false]);
+        assert_eq!(
+            [7, 7, 7, 8, 9, 9].map(|series| allowances.take((1, false), (series, 1), 500, now)),
+            [true, true, true, true, false, false]
+        );
+    }
+
+    #[test]
+    fn series_of_one_shard_get_its_part_of_an_allowance() {
+        let (allowances, now) = (Allowances::new(3000), Instant::now());
+        let aimed = std::iter::repeat_with(rand::random).filter(|series| labels::shard_of(*series, 3) == 0).take(100);
+        assert_eq!(aimed.filter(|series| allowances.take((1, false), (*series, 3), 100, now)).count(), 10);
     }
 
     #[test]
@@ -144,7 +153,7 @@ mod tests {
         storage::labels::canonicalize(&mut vec![("__name__", "up")], &mut labels).expect("valid");
         let admitted = |origins: Origins, used, remaining_count, is_exempt| {
             let allowances = Arc::new(Allowances::new(2 * storage::new_series_bytes_max(&labels)));
-            let reserve = Reserve { allowances, origins: Arc::new(origins), used, remaining_count, has_all_shards: true };
+            let reserve = Reserve { allowances, origins: Arc::new(origins), used, remaining_count, shards: 1 };
             (0..50).filter(|series| reserve.admits(*series, (*series as SeriesHash, &labels), is_exempt, *series)).count()
         };
         let parts = [0.0, 0.5, 0.7, 1.0];

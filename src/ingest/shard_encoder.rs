@@ -19,7 +19,7 @@ const BATCH_LABEL_BYTES_MAX: usize = 512 << 10;
 /// The same for the memory that they may take in the index. For short labels that is over a hundred times their size. The batches that
 /// are under way when the limit on series is reached must leave most of its reserve.
 fn batch_series_bytes_max() -> usize {
-    memory_limiter::capped(12 << 20, 1024)
+    memory_limiter::capped(12 << 20, 256)
 }
 
 /// The same for exemplars and metadata, in bytes.

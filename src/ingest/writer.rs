@@ -247,7 +247,6 @@ impl Writer {
                 memory: &memory,
                 conflicts,
                 reports_conflicts: rules.reports_conflicts,
-                had_series_memory,
                 has_one_sender: origins.client().is_remote() || matches!(origins.all(), [only] if only.protocol == Protocol::Scrape),
             };
             let stepping_aside = async {

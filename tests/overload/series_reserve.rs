@@ -9,7 +9,11 @@ use crate::support::*;
 
 /// The status of an import from 127.0.0.`host`.
 async fn import(cluster: &Cluster, host: u8, lines: String) -> anyhow::Result<u16> {
-    let url = format!("http://{}/api/v1/import/prometheus", cluster.node(1)?.http.address());
+    import_at(cluster, 1, host, lines).await
+}
+
+async fn import_at(cluster: &Cluster, node: u64, host: u8, lines: String) -> anyhow::Result<u16> {
+    let url = format!("http://{}/api/v1/import/prometheus", cluster.node(node)?.http.address());
     Ok(client_at(host)?.post(url).body(lines).send().await?.status().as_u16())
 }
 
@@ -41,18 +45,52 @@ async fn a_writer_that_has_filled_the_memory_is_refused_and_another_adds_a_few_s
 
 #[tokio::test]
 async fn concurrent_writes_that_meet_the_limit_leave_the_reserve_to_others() -> TestResult {
-    let cluster = Cluster::start_with(TERN, 1, &["--memory-limit", "1GiB", "--ingest-series-bytes-max", "128MiB"]).await?;
+    let cluster = Cluster::start_with(TERN, 3, &["--memory-limit", "1GiB", "--ingest-series-bytes-max", "128MiB"]).await?;
     let until_refused = async |writer: usize| {
         for request in 0..1000 {
             let names = |series| String::from_iter((0..100).map(|name| format!("l{writer}_{request}_{:x}=\"1\",", series * 100 + name)));
-            if import(&cluster, 2, (0..1000).map(|series| format!("m{{{}}} 1\n", names(series))).collect()).await? == 400 {
+            let lines = (0..1000).map(|series| format!("m{{{}}} 1\n", names(series))).collect();
+            if import_at(&cluster, writer as u64 % 3 + 1, 2, lines).await? == 400 {
                 return Ok(());
             }
         }
         anyhow::bail!("no series was refused")
     };
-    futures::future::try_join_all((0..4).map(until_refused)).await?;
+    futures::future::try_join_all((0..6).map(until_refused)).await?;
     assert_eq!(import(&cluster, 3, series("few", 20, 10)).await?, 204);
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn a_node_whose_series_take_less_than_the_leaders_refuses_a_write_as_a_whole_only_once() -> TestResult {
+    let flags = ["--memory-limit", "1GiB", "--ingest-series-bytes-max", "24MiB"];
+    // Deduplication makes each series larger.
+    let mut cluster = Cluster::start_with(TERN, 3, &[&flags[..], &["--ingest-dedup-interval", "15s"]].concat()).await?;
+    cluster.terminate(1).await?;
+    cluster.set_arguments(&flags);
+    cluster.start_node(1)?;
+    cluster.wait_ready().await?;
+    for number in 0..1000 {
+        let lines = || series(&format!("m{number}"), 1000, 1);
+        match import(&cluster, 2, lines()).await? {
+            503 => {
+                assert_eq!(import(&cluster, 3, series("few", 20, 10)).await?, 204);
+                assert_ne!(import(&cluster, 2, lines()).await?, 503);
+                return cluster.finish();
+            }
+            status => assert_eq!(status, 204, "write {number}"),
+        }
+    }
+    anyhow::bail!("no leader has refused a write")
+}
+
+#[tokio::test]
+async fn a_backfill_of_known_series_does_not_grow_a_full_index() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--ingest-series-bytes-max", "16MiB", "--storage-retention", "1y"]).await?;
+    let write = async |days: i64| import(&cluster, 3, format!("m 1 {}\n", now_ms() - days * 86_400_000)).await;
+    assert_eq!(write(100).await?, 204);
+    fill(&cluster).await?;
+    assert_eq!([write(14).await?, write(16).await?], [204, 400]);
     cluster.finish()
 }
 

@@ -51,6 +51,8 @@ pub enum Rejected {
     NeedsLookups,
     /// See [`crate::WriteError::Delayed`].
     Delayed { rate: u64 },
+    /// See [`crate::WriteError::SeriesFull`].
+    SeriesFull,
 }
 
 type ProposalAnswer = Result<Applied, Rejected>;

@@ -11,7 +11,7 @@ use crate::groups::proposer::{Proposal, Rejected};
 use crate::transport::call_streams::{CallStreams, Numbered};
 use crate::transport::network::peer_client;
 use crate::transport::peers::{Lane, Peers};
-use crate::types::{Applied, EntryAt, Forgotten, GroupId, NodeId, Proposed};
+use crate::types::{Applied, EntryAt, Forgotten, GroupId, NodeId, Proposed, WriteConditions};
 
 /// The streams to all peers.
 pub struct Forwarder {
@@ -37,7 +37,7 @@ impl Forwarder {
         node: NodeId,
         group: GroupId,
         proposal: Proposal,
-        without_lookups: bool,
+        conditions: WriteConditions,
         remaining: Duration,
     ) -> Result<Applied, Rejected> {
         let peers = Arc::clone(&self.peers);
@@ -46,9 +46,10 @@ impl Forwarder {
         });
         let deadline_ms = u32::try_from(remaining.as_millis()).unwrap_or(u32::MAX);
         let batch_id = Some(convert::batch_id_to_proto(&proposal.batch_id));
-        let payload = proposal.payload;
-        let answer = stream.call(|id| wire::ProposeRequest { id, group, deadline_ms, payload, batch_id, without_lookups }).await;
-        answer.map_err(|_| Rejected::Unknown).and_then(answer_from_proto)
+        let (payload, without_lookups) = (proposal.payload, conditions.without_lookups);
+        let series_bytes_max = conditions.series_bytes_max.map(|bytes| bytes as u64);
+        let request = |id| wire::ProposeRequest { id, group, deadline_ms, payload, batch_id, without_lookups, series_bytes_max };
+        stream.call(request).await.map_err(|_| Rejected::Unknown).and_then(answer_from_proto)
     }
 }
 
@@ -78,6 +79,7 @@ pub fn answer_to_proto(id: u64, answer: Result<Applied, Rejected>) -> wire::Prop
             message.set_outcome(wire::ProposeOutcome::NeedsLookups);
             message.delayed_write_rate = rate;
         }
+        Err(Rejected::SeriesFull) => message.set_outcome(wire::ProposeOutcome::SeriesFull),
         Err(Rejected::NoGroup) => message.set_outcome(wire::ProposeOutcome::NoGroup),
         Err(Rejected::Refused(reason)) => {
             message.set_outcome(wire::ProposeOutcome::Refused);
@@ -104,6 +106,7 @@ fn answer_from_proto(answer: wire::ProposeAnswer) -> Result<Applied, Rejected> {
         wire::ProposeOutcome::DiskFull => Err(Rejected::DiskFull),
         wire::ProposeOutcome::NeedsLookups if answer.delayed_write_rate > 0 => Err(Rejected::Delayed { rate: answer.delayed_write_rate }),
         wire::ProposeOutcome::NeedsLookups => Err(Rejected::NeedsLookups),
+        wire::ProposeOutcome::SeriesFull => Err(Rejected::SeriesFull),
         wire::ProposeOutcome::Unknown => Err(Rejected::Unknown),
     }
 }

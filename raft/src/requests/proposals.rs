@@ -26,7 +26,9 @@ use crate::requests::leaders::Leaders;
 use crate::requests::series_memory::UnappliedSeries;
 use crate::runtime;
 use crate::space::Space;
-use crate::types::{Applied, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, Proposed, ShardId, Written, group_name, group_of, shard_of};
+use crate::types::{
+    Applied, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, Proposed, ShardId, WriteConditions, Written, group_name, group_of, shard_of,
+};
 
 /// The budget of bytes is counted in units of this size, because a semaphore counts in `u32`.
 const BUDGET_UNIT_BYTES: usize = 1024;
@@ -62,10 +64,12 @@ impl Proposals {
         Self { common, open_groups, leaders, forwarder, budget, batch_ids, unapplied_series, seal_warnings, roll_up_locks, closing }
     }
 
-    /// Proposes on this node, without forwarding. For `without_lookups` see [`Self::write`].
-    pub async fn propose_here(&self, group: GroupId, proposal: Proposal, without_lookups: bool) -> Result<Applied, Rejected> {
+    /// Proposes on this node, without forwarding.
+    pub async fn propose_here(&self, group: GroupId, proposal: Proposal, conditions: WriteConditions) -> Result<Applied, Rejected> {
         // First, because the sender does not ask again in a retry.
-        if without_lookups && let Some(replica) = shard_of(group).and_then(|shard| self.common.engine.shard(shard)) {
+        if conditions.without_lookups
+            && let Some(replica) = shard_of(group).and_then(|shard| self.common.engine.shard(shard))
+        {
             if let Some(rate) = self.common.settings.delayed_write_rate(&replica) {
                 let factor = runtime::blocking(move || replica.reader().head_growth_factor(&proposal.payload).unwrap_or(1)).await;
                 return Err(Rejected::Delayed { rate: rate / factor.unwrap_or(1) });
@@ -91,7 +95,9 @@ impl Proposals {
         let (grows, deletes, rolls_up) = parsed.map_err(Rejected::Refused)?;
         // Before the other checks, because it may wait.
         let series = match shard_of(group).filter(|_| series_bytes > 0) {
-            Some(shard) => Some(self.unapplied_series.admit(&self.common, shard, proposal.payload.clone(), series_bytes).await?),
+            Some(shard) => {
+                Some(self.unapplied_series.admit(&self.common, shard, (proposal.payload.clone(), series_bytes), conditions).await?)
+            }
             None => None,
         };
         if grows && self.common.space.get() != Space::Ample {
@@ -141,7 +147,8 @@ impl Proposals {
 
     /// Proposes once, and only if this node leads the group. For decisions that a former leader must not pass on to its successor.
     pub async fn propose_as_leader(&self, group: GroupId, payload: Bytes) -> Result<Applied, Rejected> {
-        self.propose_here(group, Proposal { batch_id: self.batch_ids.next(self.common.node, group), payload }, false).await
+        self.propose_here(group, Proposal { batch_id: self.batch_ids.next(self.common.node, group), payload }, WriteConditions::default())
+            .await
     }
 
     async fn wait_for_seal(&self, group: GroupId) {
@@ -159,13 +166,19 @@ impl Proposals {
 
     /// Proposes on the group's leader, retrying until the deadline or until the quorum counts as lost.
     pub async fn propose(&self, group: GroupId, payload: Bytes, deadline: Instant) -> Result<Applied, WriteError> {
-        self.propose_with_quorum(group, payload, false, deadline).await
+        self.propose_with_quorum(group, payload, WriteConditions::default(), deadline).await
     }
 
-    /// [`Self::propose`] for a batch. If `without_lookups`, the first node that is asked refuses one that may read stored samples.
-    /// A retry is never refused: the first attempt may have been appended, and the caller would write the samples again under a new id.
-    pub async fn write(&self, shard: ShardId, payload: Bytes, without_lookups: bool, deadline: Instant) -> Result<Written, WriteError> {
-        let Applied { proposed, entry } = self.propose_with_quorum(group_of(shard), payload, without_lookups, deadline).await?;
+    /// [`Self::propose`] for a batch. Only the first node that is asked checks `without_lookups`: the first attempt may have been
+    /// appended, and the caller would write the samples again under a new id.
+    pub async fn write(
+        &self,
+        shard: ShardId,
+        payload: Bytes,
+        conditions: WriteConditions,
+        deadline: Instant,
+    ) -> Result<Written, WriteError> {
+        let Applied { proposed, entry } = self.propose_with_quorum(group_of(shard), payload, conditions, deadline).await?;
         match proposed {
             Proposed::Written(outcome) => Ok(Written { outcome, entry }),
             Proposed::Meta(_) => Err(WriteError::UnreadableAnswer { what: format!("shard {shard}") }),
@@ -185,11 +198,11 @@ impl Proposals {
         &self,
         group: GroupId,
         payload: Bytes,
-        without_lookups: bool,
+        conditions: WriteConditions,
         deadline: Instant,
     ) -> Result<Applied, WriteError> {
         tokio::select! {
-            proposed = self.propose_until(group, payload, without_lookups, deadline) => proposed,
+            proposed = self.propose_until(group, payload, conditions, deadline) => proposed,
             error = self.quorum_lost(group) => Err(error),
         }
     }
@@ -204,7 +217,7 @@ impl Proposals {
         &self,
         group: GroupId,
         payload: Bytes,
-        mut without_lookups: bool,
+        mut conditions: WriteConditions,
         deadline: Instant,
     ) -> Result<Applied, WriteError> {
         // A large batch waits for a local seal before it takes from the budget, which all groups share.
@@ -228,13 +241,14 @@ impl Proposals {
                 Some(leader) => Some(leader),
                 None => tokio::time::timeout_at(deadline, self.leaders.find(group)).await.ok().flatten(),
             };
-            let attempt = self.attempt(group, proposal.clone(), without_lookups, target, deadline);
-            without_lookups &= target.is_none();
+            let attempt = self.attempt(group, proposal.clone(), conditions, target, deadline);
+            conditions.without_lookups &= target.is_none();
             match tokio::time::timeout_at(deadline, attempt).await {
                 Ok(Ok(applied)) => return Ok(applied),
                 Ok(Err(Rejected::Refused(reason))) => return Err(WriteError::Refused { reason }),
                 Ok(Err(Rejected::NeedsLookups)) => return Err(WriteError::NeedsLookups),
                 Ok(Err(Rejected::Delayed { rate })) => return Err(WriteError::Delayed { rate }),
+                Ok(Err(Rejected::SeriesFull)) => return Err(WriteError::SeriesFull),
                 Ok(Err(Rejected::Forgotten(forgotten))) => {
                     self.raise_session_id(forgotten).await;
                     return Err(WriteError::Forgotten { what: group_name(group) });
@@ -274,22 +288,22 @@ impl Proposals {
         &self,
         group: GroupId,
         proposal: Proposal,
-        without_lookups: bool,
+        conditions: WriteConditions,
         target: Option<NodeId>,
         deadline: Instant,
     ) -> Result<Applied, Rejected> {
         let target = target.ok_or(Rejected::NotLeader(None))?;
         if target == self.common.node {
-            return self.propose_here(group, proposal, without_lookups).await;
+            return self.propose_here(group, proposal, conditions).await;
         }
         let remaining = deadline.saturating_duration_since(Instant::now());
         let answer = tokio::select! {
-            answer = self.forwarder.propose(target, group, proposal, without_lookups, remaining) => answer,
+            answer = self.forwarder.propose(target, group, proposal, conditions, remaining) => answer,
             () = self.leaders.another_leads(group, target) => Err(Rejected::Unknown),
         };
         match answer {
             Ok(_) => self.leaders.remember(group, target),
-            Err(Rejected::NeedsLookups | Rejected::Delayed { .. }) => {}
+            Err(Rejected::NeedsLookups | Rejected::Delayed { .. } | Rejected::SeriesFull) => {}
             Err(_) => self.leaders.forget(group, target),
         }
         answer

@@ -14,10 +14,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::groups::group::Common;
 use crate::groups::proposer::Rejected;
 use crate::runtime;
-use crate::types::{NodeId, ShardId};
+use crate::types::{NodeId, ShardId, WriteConditions};
 
 /// Series that are proposed but not applied may take a shard's part of the limit divided by this. A larger batch goes alone.
-const UNAPPLIED_DIVISOR: usize = 8;
+const UNAPPLIED_DIVISOR: usize = 24;
 /// The permits of each shard's semaphore. A batch takes them in proportion to its size.
 const PERMITS: usize = 1 << 16;
 const SERIES_FULL: &str = "the series on the leader have passed ingest.series_bytes_max; try again to store the known series";
@@ -26,7 +26,7 @@ const SERIES_FULL: &str = "the series on the leader have passed ingest.series_by
 pub fn series_bytes(common: &Common) -> usize {
     let sizes = common.engine.shards().into_iter().map(|replica| replica.series_bytes());
     let (sum, largest) = sizes.fold((0, 0), |(sum, largest), bytes| (sum + bytes, bytes.max(largest)));
-    sum.max(largest / 8 * 7 * replicas_max(common))
+    sum.max(largest * replicas_max(common))
 }
 
 /// The number of replicas on the node that has the most; at least one.
@@ -43,17 +43,30 @@ pub struct UnappliedSeries(Mutex<HashMap<ShardId, Arc<Semaphore>>>);
 impl UnappliedSeries {
     /// Waits until a batch whose series may take `bytes` can be proposed. Keep the permit until it is applied.
     ///
-    /// Errors: [`Rejected::Refused`] if the limit is reached and one of the series is new.
-    pub async fn admit(&self, common: &Common, shard: ShardId, payload: Bytes, bytes: usize) -> Result<OwnedSemaphorePermit, Rejected> {
+    /// Errors: [`Rejected::Refused`] if the limit is reached and one of the series is new; [`Rejected::SeriesFull`] for that of
+    /// `conditions`.
+    pub async fn admit(
+        &self,
+        common: &Common,
+        shard: ShardId,
+        (payload, bytes): (Bytes, usize),
+        conditions: WriteConditions,
+    ) -> Result<OwnedSemaphorePermit, Rejected> {
         let limit = common.settings.series_bytes_max;
         let bytes_max = (limit / replicas_max(common) / UNAPPLIED_DIVISOR).max(1);
         let permits = bytes.saturating_mul(PERMITS).div_ceil(bytes_max).min(PERMITS);
         let semaphore = Arc::clone(self.0.lock().entry(shard).or_insert_with(|| Arc::new(Semaphore::new(PERMITS))));
         let permit = semaphore.acquire_many_owned(permits as u32).await.map_err(|_| Rejected::Unknown)?;
-        let Some(replica) = common.engine.shard(shard).filter(|_| series_bytes(common) > limit) else { return Ok(permit) };
+        let Some(replica) = common.engine.shard(shard) else { return Ok(permit) };
+        let refusal = match conditions.series_bytes_max {
+            // Only this shard counts, because the sender may lack the others.
+            Some(bytes_max) if replica.series_bytes() > bytes_max / replicas_max(common) => Rejected::SeriesFull,
+            _ if series_bytes(common) > limit => Rejected::Refused(SERIES_FULL.to_owned()),
+            _ => return Ok(permit),
+        };
         let has_new = move || Some(replica.find(BatchReader::parse(&payload).ok()?.definitions()).ok()?.contains(&storage::UNKNOWN_SERIES));
         match runtime::blocking(has_new).await {
-            Ok(Some(true)) => Err(Rejected::Refused(SERIES_FULL.to_owned())),
+            Ok(Some(true)) => Err(refusal),
             _ => Ok(permit),
         }
     }

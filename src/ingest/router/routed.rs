@@ -31,6 +31,7 @@ use crate::ingest::series_reserve::Reserve;
 use crate::ingest::shard_encoder::{ShardBatch, ShardEncoder};
 use crate::ingest::topology::Topology;
 use exemplars::Exemplars;
+pub use outcomes::Room;
 use outcomes::label_cause;
 
 /// Series whose cache entries are prefetched together, so that hashing hides the memory latency.
@@ -75,8 +76,8 @@ pub struct Routed {
     pub(super) open_lookups: Vec<ShardLookup>,
     /// For new series beyond the limits.
     pub(super) reserve: Option<Reserve>,
-    /// The shards whose lookup has found a limit on series reached.
-    full_shards: Vec<ShardId>,
+    /// What the answered lookups have found.
+    rooms: Vec<(ShardId, Room)>,
     pub refusals: Refusals,
 }
 
@@ -112,7 +113,7 @@ impl Routed {
             topology,
             open_lookups,
             reserve: None,
-            full_shards: Vec::new(),
+            rooms: Vec::new(),
             refusals,
         };
         routed.look_up_in_cache(cache, hasher);
@@ -283,7 +284,7 @@ impl Routed {
     /// Records the ids that a replica returned, in the order of `part.hashes`.
     pub(super) fn learn(&mut self, cache: &SeriesCache, part: &ShardLookup, ids: &[SeriesId]) {
         let (view, mut learnt, mut from_reserve) = (cache.view(), Vec::new(), HashSet::new());
-        self.full_shards.extend(ids.contains(&OVER_LIMIT).then_some(part.shard));
+        self.rooms.push((part.shard, Room::of(ids)));
         for (&at, &series_id) in part.at.iter().zip(ids) {
             let series = self.resolved.series[at] as usize;
             match series_id {
@@ -327,7 +328,7 @@ impl Routed {
 
     /// Rejects samples outside the bounds. Runs after everything that rejects whole series, so that no sample is counted twice.
     pub(super) fn refuse_out_of_bounds(&mut self) {
-        let Bounds { oldest_ms, newest_ms } = self.bounds;
+        let Bounds { oldest_ms, newest_ms, too_old_reason } = self.bounds;
         // One branch-free pass over the column; the offending samples are located only in the rare request that has any.
         let in_bounds = self.columns.timestamps.iter().fold(true, |all, &t| all & (t >= oldest_ms) & (t <= newest_ms));
         if in_bounds {
@@ -335,7 +336,7 @@ impl Routed {
         }
         for series in 0..self.columns.series_count() {
             if self.locations[series].shard != REFUSED.shard {
-                self.refuse_times(RefusalCause::TooOld, series, |t| t < oldest_ms, self.bounds.too_old_reason());
+                self.refuse_times(RefusalCause::TooOld, series, |t| t < oldest_ms, too_old_reason);
                 self.refuse_times(RefusalCause::TooFarInFuture, series, |t| t > newest_ms, TOO_FAR_IN_FUTURE);
             }
         }

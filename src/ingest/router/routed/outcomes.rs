@@ -2,11 +2,12 @@
 
 use std::collections::HashSet;
 
-use storage::PartOutcome;
-use storage::labels::{SeriesHash, ShardId};
+use storage::labels::{SeriesHash, SeriesId, ShardId};
+use storage::{PartOutcome, UNKNOWN_SERIES};
 
 use super::Routed;
 use crate::ingest::refusals::{RefusalCause, Refusals};
+use crate::ingest::series_limit::OVER_LIMIT;
 use crate::ingest::series_reserve::Reserve;
 
 const DOWNSAMPLED: &str = "they fall into hours of which their series have aggregates already: these stay as they are; to replace them, \
@@ -19,6 +20,27 @@ pub(super) fn label_cause(problem: &formats::label_forms::LabelProblem) -> Refus
     }
 }
 
+/// The room that a shard had for the new series of a request, within the limits on series.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Room {
+    ForAll,
+    ForSome,
+    /// Those that the request still has are from the [`Reserve`].
+    ForNone,
+    /// No replica has answered.
+    Unknown,
+}
+
+impl Room {
+    pub(super) fn of(ids: &[SeriesId]) -> Room {
+        match (ids.contains(&OVER_LIMIT), ids.contains(&UNKNOWN_SERIES)) {
+            (false, _) => Room::ForAll,
+            (true, true) => Room::ForSome,
+            (true, false) => Room::ForNone,
+        }
+    }
+}
+
 impl Routed {
     /// Whether the reserve has room for a resolved series. A series may occur in a request many times; `taken` has those of its shard so far.
     pub(super) fn takes_reserve(&self, at: usize, taken: &mut HashSet<SeriesHash>) -> bool {
@@ -28,9 +50,10 @@ impl Routed {
         taken.contains(&hash) || (self.reserve.as_ref().is_some_and(admits) && taken.insert(hash))
     }
 
-    /// Whether the shard's lookup has let all new series in. `None` if it was not answered.
-    pub fn had_room(&self, shard: ShardId) -> Option<bool> {
-        self.open_lookups.iter().all(|part| part.shard != shard).then(|| !self.full_shards.contains(&shard))
+    /// What the shard's lookup has found.
+    pub fn room(&self, shard: ShardId) -> Room {
+        let answered = self.rooms.iter().find(|(other, _)| *other == shard).map_or(Room::ForAll, |(_, room)| *room);
+        if self.open_lookups.iter().any(|part| part.shard == shard) { Room::Unknown } else { answered }
     }
 
     /// Warns of duplicates that may be distinct points. They are indistinguishable from those of a retried request.

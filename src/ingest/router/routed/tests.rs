@@ -12,7 +12,7 @@ use storage::batch::{BatchReader, Columns as BatchColumns};
 use storage::labels::HashKey;
 
 static HASHER: LazyLock<KeyHasher> = LazyLock::new(KeyHasher::random);
-const BOUNDS: Bounds = Bounds { oldest_ms: 1_000, newest_ms: 2_000 };
+const BOUNDS: Bounds = Bounds { oldest_ms: 1_000, newest_ms: 2_000, too_old_reason: "out of bounds: too old" };
 const TOPOLOGY: Topology = Topology { hash_key: HashKey([7; 16]), shards: 3 };
 
 /// A request of `name` lines in the text form, one sample each.
@@ -174,7 +174,7 @@ fn a_new_series_with_two_samples_keeps_both() {
     series.extend([&1f64.to_le_bytes()[..], b"\x10\xdc\x0b\x12\x10\x09", &2f64.to_le_bytes(), b"\x10\x80\xd0\x95\xff\xbc\x31"].concat());
     let request = |count: usize| Bytes::from([&[0x0a, series.len() as u8], &series[..]].concat().repeat(count));
     let cache = SeriesCache::new(1024);
-    let bounds = Bounds { oldest_ms: 0, newest_ms: time };
+    let bounds = Bounds { oldest_ms: 0, newest_ms: time, ..BOUNDS };
     for _ in 0..2 {
         let mut columns = SampleColumns::new();
         v1::decode_presuming(&request(2), &mut columns).expect("a request");
