@@ -210,12 +210,13 @@ impl Peers {
         holders.into_iter().filter_map(client).collect()
     }
 
-    /// Ids of series by their hashes; see `SeriesLimits::look_up`.
-    pub async fn lookup(&self, shard: ShardId, hashes: &[SeriesHash]) -> Result<Vec<SeriesId>, Status> {
+    /// Ids of series by their hashes; see `SeriesLimits::look_up`. The answer says what is left of the reserve.
+    pub async fn lookup(&self, shard: ShardId, hashes: &[SeriesHash]) -> Result<(Vec<SeriesId>, wire::LookupAnswer), Status> {
         let packed: Bytes = hashes.iter().flat_map(|hash| hash.to_le_bytes()).collect::<Vec<u8>>().into();
         let request = wire::LookupRequest { shard, hashes: packed };
         let answer = self.ask(shard, ANY_CLIENT, &request, |mut peer, request| async move { peer.lookup(request).await });
-        unpack_ids(&answer.await?.into_inner().ids, hashes.len())
+        let answer = answer.await?.into_inner();
+        Ok((unpack_ids(&answer.ids, hashes.len())?, answer))
     }
 }
 

@@ -240,7 +240,7 @@ impl Committer {
             };
             self.metrics.ingest.batch_bytes.add(part.len() as u64);
             if written == Err(WriteError::SeriesFull) {
-                self.limits.set_leader_full();
+                self.limits.set_full_elsewhere();
             }
             let written = written.map_err(unavailable)?;
             queue.committed(turn);
@@ -259,17 +259,17 @@ impl Committer {
         let is_full = match room {
             _ if batch.label_bytes == 0 => false,
             Room::ForAll | Room::Unknown if batch.has_many_labels() => Box::pin(self.wait_for_series_limits(batch.shard, turn)).await?,
-            Room::ForAll => self.has_become_full(batch.shard).await == Some(true),
+            Room::ForAll => self.has_become_full(batch.shard, true).await == Some(true),
             _ => false,
         };
         if is_full { Err(WriteFailure::Unavailable(SERIES_FULL.to_owned())) } else { Ok(()) }
     }
 
     /// False if this node looks up the shard's series itself. `None` if no other answers in time.
-    async fn has_become_full(&self, shard: ShardId) -> Option<bool> {
+    async fn has_become_full(&self, shard: ShardId, is_small: bool) -> Option<bool> {
         match self.node.replica_for_lookups(shard) {
             Some(_) => Some(false),
-            None => Box::pin(self.router.is_full_elsewhere(shard)).await,
+            None => Box::pin(self.router.is_full_elsewhere(shard, is_small)).await,
         }
     }
 
@@ -277,7 +277,7 @@ impl Committer {
     async fn wait_for_series_limits(&self, shard: ShardId, turn: &Turn<'_>) -> Result<bool, WriteFailure> {
         let asking = async {
             loop {
-                match self.has_become_full(shard).await {
+                match self.has_become_full(shard, false).await {
                     Some(is_full) => return is_full,
                     None => tokio::time::sleep(Duration::from_millis(100)).await,
                 }

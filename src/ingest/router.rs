@@ -21,6 +21,7 @@ use crate::ingest::bounds::Bounds;
 use crate::ingest::budget::{OverBudget, WriteMemory};
 use crate::ingest::origin::Origins;
 use crate::ingest::series_limit::{OVER_LIMIT, SeriesLimits};
+use crate::ingest::series_reserve::ReserveLevel;
 use crate::ingest::shard_encoder::ShardBatch;
 use crate::ingest::topology::Topology;
 use crate::ingest::write_report::WriteFailure;
@@ -108,7 +109,7 @@ impl Router {
         routed.resolve(&self.cache, memory, |shard, hashes, ids| {
             let Some(replica) = self.node.replica_for_lookups(shard) else { return false };
             self.limits.look_up(&self.node, &replica, topology.shards, hashes, ids);
-            self.limits.limit_if_leader_full(ids);
+            self.limits.limit_if_full_elsewhere(ids);
             true
         })?;
         routed.leave_out_expired(&self.retention.by_selector, clock::earliest_now_ms());
@@ -128,10 +129,15 @@ impl Router {
         let parts = std::mem::take(&mut routed.open_lookups);
         let answers = join_all(parts.iter().map(|part| tokio::time::timeout(LOOKUP_TIMEOUT, self.peers.lookup(part.shard, &part.hashes))));
         let answers = answers.await;
+        let own_level = routed.reserve.as_ref().map(|reserve| reserve.level).unwrap_or_default();
         for (part, answer) in parts.into_iter().zip(answers) {
             match answer {
-                Ok(Ok(mut ids)) => {
-                    self.limits.limit_if_leader_full(&mut ids);
+                Ok(Ok((mut ids, answer))) => {
+                    if let Some(reserve) = &mut routed.reserve {
+                        let theirs = ReserveLevel { used: answer.reserve_used, remaining_count: answer.remaining_count as usize };
+                        reserve.level = if ids.contains(&OVER_LIMIT) { theirs } else { own_level };
+                    }
+                    self.limits.limit_if_full_elsewhere(&mut ids);
                     routed.learn(&self.cache, &part, &ids);
                     continue;
                 }
@@ -143,11 +149,16 @@ impl Router {
         routed.open_lookups.is_empty()
     }
 
-    /// Whether another node's replica of the shard takes no new series. `None` if none answers in time.
-    pub async fn is_full_elsewhere(&self, shard: ShardId) -> Option<bool> {
+    /// Whether another node's replica of the shard refuses a batch of new series. `None` if none answers in time. The memory of a small
+    /// batch is left to the leader: replicas differ in that, so each retry could be refused.
+    pub async fn is_full_elsewhere(&self, shard: ShardId, is_small: bool) -> Option<bool> {
         const NEW_SERIES: [SeriesHash; 1] = [0];
-        let ids = tokio::time::timeout(LOOKUP_TIMEOUT, self.peers.lookup(shard, &NEW_SERIES)).await.ok()?.ok()?;
-        Some(ids == [OVER_LIMIT])
+        let (ids, answer) = tokio::time::timeout(LOOKUP_TIMEOUT, self.peers.lookup(shard, &NEW_SERIES)).await.ok()?.ok()?;
+        let lacks_only_memory = answer.remaining_count > 0;
+        if lacks_only_memory && !is_small {
+            self.limits.set_full_elsewhere();
+        }
+        Some(ids == [OVER_LIMIT] && !(lacks_only_memory && is_small))
     }
 
     /// Whether [`Self::encode`] may count series in the index, which can take long however small the request is.

@@ -12,7 +12,7 @@ use storage::{Shard, UNKNOWN_SERIES};
 use crate::clock;
 use crate::config::{BySelector, SeriesLimitSettings};
 use crate::ingest::origin::Origins;
-use crate::ingest::series_reserve::{Allowances, Reserve};
+use crate::ingest::series_reserve::{Allowances, Reserve, ReserveLevel};
 use crate::system::cpu_time::CpuTimer;
 use crate::system::memory_limiter;
 use crate::system::mutex::Mutex;
@@ -24,9 +24,9 @@ pub const OVER_LIMIT: SeriesId = UNKNOWN_SERIES - 1;
 const RESERVE_DIVISOR: usize = 4;
 /// A sender's allowance is `ingest.series_bytes_max`, or its default if that is less, divided by this.
 const ALLOWANCE_DIVISOR: usize = 64;
-/// After a shard's leader has refused new series, this node counts as full for so long: its own replicas may take less than the leader's.
-/// Senders retry much sooner, and then store their known series.
-const LEADER_FULL_TIME: Duration = Duration::from_secs(60);
+/// After a leader or another replica has refused a batch for its new series, this node counts as full for so long: its own
+/// replicas may take less. Senders retry much sooner, and then store their known series.
+const FULL_ELSEWHERE_TIME: Duration = Duration::from_secs(60);
 /// A series with a sample within this time is active. The time is widened to the UTC days that it touches.
 const ACTIVE_WINDOW_MS: i64 = 3_600_000;
 /// A selector's count that takes more CPU time is not repeated for each write.
@@ -66,16 +66,16 @@ impl SlowCounts {
 pub struct SeriesLimits {
     slow_counts: SlowCounts,
     allowances: Arc<Allowances>,
-    /// When a shard's leader last refused new series.
-    leader_full_at: Mutex<Option<Instant>>,
+    /// See [`FULL_ELSEWHERE_TIME`].
+    full_elsewhere_at: Mutex<Option<Instant>>,
     settings: SeriesLimitSettings,
 }
 
 impl SeriesLimits {
     pub fn new(settings: SeriesLimitSettings) -> SeriesLimits {
         let allowance = memory_limiter::capped(settings.series_bytes_max, 3) / ALLOWANCE_DIVISOR;
-        let (slow_counts, leader_full_at) = Default::default();
-        SeriesLimits { slow_counts, allowances: Arc::new(Allowances::new(allowance)), leader_full_at, settings }
+        let (slow_counts, full_elsewhere_at) = Default::default();
+        SeriesLimits { slow_counts, allowances: Arc::new(Allowances::new(allowance)), full_elsewhere_at, settings }
     }
 
     /// Where a shard's leader refuses new series that are not from the [`Reserve`]. Writes in progress may exceed the limit a little.
@@ -83,21 +83,21 @@ impl SeriesLimits {
         self.settings.series_bytes_max.saturating_add(memory_limiter::capped(64 << 20, 256))
     }
 
-    /// Records that a leader has found [`Self::bytes_max_without_reserve`] reached.
-    pub fn set_leader_full(&self) {
-        *self.leader_full_at.lock() = Some(Instant::now());
+    /// Records that a batch was refused because a leader or replica has no memory for its series.
+    pub fn set_full_elsewhere(&self) {
+        *self.full_elsewhere_at.lock() = Some(Instant::now());
     }
 
-    /// Marks the new series in the result of a lookup as [`OVER_LIMIT`] if that was recently. Not for answers to other nodes, which use
-    /// their reserve only once they count as full themselves.
-    pub fn limit_if_leader_full(&self, ids: &mut [SeriesId]) {
-        if ids.contains(&UNKNOWN_SERIES) && self.is_leader_full() {
+    /// Marks the new series in the result of a lookup as [`OVER_LIMIT`] if that was recently. Not for answers to other nodes, or it
+    /// would spread.
+    pub fn limit_if_full_elsewhere(&self, ids: &mut [SeriesId]) {
+        if ids.contains(&UNKNOWN_SERIES) && self.is_full_elsewhere() {
             ids.iter_mut().filter(|id| **id == UNKNOWN_SERIES).for_each(|id| *id = OVER_LIMIT);
         }
     }
 
-    fn is_leader_full(&self) -> bool {
-        self.leader_full_at.lock().is_some_and(|at| at.elapsed() < LEADER_FULL_TIME)
+    fn is_full_elsewhere(&self) -> bool {
+        self.full_elsewhere_at.lock().is_some_and(|at| at.elapsed() < FULL_ELSEWHERE_TIME)
     }
 
     /// Fills `ids` with the ids of a shard's series, in the order of `hashes`: [`UNKNOWN_SERIES`] for a new series, [`OVER_LIMIT`] for one
@@ -143,19 +143,24 @@ impl SeriesLimits {
         node.series_bytes().checked_sub(self.settings.series_bytes_max).or(memory_limiter::is_exhausted().then_some(0))
     }
 
-    /// The reserve for a write. A shard without a local replica is assumed to be as full as a local one.
+    /// The reserve for a write, at this node's level.
     pub fn reserve(&self, node: &Node, shards: u32, origins: &Arc<Origins>) -> Reserve {
-        let excess = self.excess_bytes(node).or(self.is_leader_full().then_some(0));
+        Reserve { allowances: Arc::clone(&self.allowances), origins: Arc::clone(origins), level: self.reserve_level(node, shards), shards }
+    }
+
+    /// What is left of this node's reserve.
+    pub fn reserve_level(&self, node: &Node, shards: u32) -> ReserveLevel {
+        let excess = self.excess_bytes(node).or(self.is_full_elsewhere().then_some(0));
         let of_series = excess.unwrap_or(0) as f64 / (self.settings.series_bytes_max / RESERVE_DIVISOR).max(1) as f64;
         let used = match (memory_limiter::is_above_hard_limit(), memory_limiter::is_exhausted()) {
             (true, _) => 1.0,
             (_, true) => of_series.max(Reserve::USED_WHEN_EXHAUSTED),
             _ => of_series,
         };
-        // A node with room cannot tell which limit another node has reached.
+        // With memory left, it is a limit on the number of series that was reached.
         let replicas = (0..shards).filter_map(|shard| excess.and_then(|_| node.replica(shard)));
         let remaining_count = replicas.map(|replica| self.remaining_count(&replica, shards)).min().unwrap_or(0);
-        Reserve { allowances: Arc::clone(&self.allowances), origins: Arc::clone(origins), used, remaining_count, shards }
+        ReserveLevel { used, remaining_count }
     }
 
     /// Whether there are limits by selector.

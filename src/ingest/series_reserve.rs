@@ -86,14 +86,20 @@ impl Allowances {
     }
 }
 
-/// The reserve as one write finds it.
-pub struct Reserve {
-    pub allowances: Arc<Allowances>,
-    pub origins: Arc<Origins>,
+/// What a node with a replica has left of its reserve.
+#[derive(Clone, Copy, Default)]
+pub struct ReserveLevel {
     /// The part that is used: 0 at the limit, 1 or more if nothing is left.
     pub used: f64,
     /// How many more series the limits on their number allow in a shard. Those limits have no allowances.
     pub remaining_count: usize,
+}
+
+/// The reserve as one write finds it.
+pub struct Reserve {
+    pub allowances: Arc<Allowances>,
+    pub origins: Arc<Origins>,
+    pub level: ReserveLevel,
     pub shards: u32,
 }
 
@@ -107,9 +113,10 @@ impl Reserve {
         let bytes = storage::new_series_bytes_max(canonical);
         let take = |sender| self.allowances.take((sender, is_exempt), (hash, self.shards), bytes, Instant::now());
         let has_allowance = || self.origins.sender_id(series).is_some_and(take);
+        let ReserveLevel { used, remaining_count } = self.level;
         match is_exempt {
-            true => self.used < FREE_PART || (self.used < 1.0 && has_allowance()),
-            false => self.used < ORDINARY_PART && count < self.remaining_count && has_allowance(),
+            true => used < FREE_PART || (used < 1.0 && has_allowance()),
+            false => used < ORDINARY_PART && count < remaining_count && has_allowance(),
         }
     }
 }
@@ -153,7 +160,7 @@ mod tests {
         storage::labels::canonicalize(&mut vec![("__name__", "up")], &mut labels).expect("valid");
         let admitted = |origins: Origins, used, remaining_count, is_exempt| {
             let allowances = Arc::new(Allowances::new(2 * storage::new_series_bytes_max(&labels)));
-            let reserve = Reserve { allowances, origins: Arc::new(origins), used, remaining_count, shards: 1 };
+            let reserve = Reserve { allowances, origins: Arc::new(origins), level: ReserveLevel { used, remaining_count }, shards: 1 };
             (0..50).filter(|series| reserve.admits(*series, (*series as SeriesHash, &labels), is_exempt, *series)).count()
         };
         let parts = [0.0, 0.5, 0.7, 1.0];

@@ -43,6 +43,28 @@ async fn a_writer_that_has_filled_the_memory_is_refused_and_another_adds_a_few_s
     cluster.finish()
 }
 
+/// The filling stops when the first shard is full, so two of the nodes still have room.
+#[tokio::test]
+async fn every_node_of_five_takes_a_few_series_when_one_shard_is_full() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 5, &["--ingest-series-bytes-max", "24MiB"]).await?;
+    let is_full = async |node| {
+        let page = cluster.client(node).get("/metrics", &[]).await?.text();
+        let sizes = page.lines().filter(|line| line.starts_with("tern_storage_index_bytes{")).filter_map(|line| line.rsplit(' ').next());
+        anyhow::Ok(sizes.filter_map(|size| size.parse::<usize>().ok()).any(|bytes| bytes >= 8 << 20))
+    };
+    let filling = |number: usize| (0..20).map(move |series| format!("filling{{l=\"{:016000}\"}} 1\n", number * 20 + series));
+    for number in 0.. {
+        assert_eq!(import(&cluster, 2, filling(number).collect()).await?, 204, "write {number}");
+        if futures::future::try_join_all((1..=5).map(&is_full)).await?.contains(&true) {
+            break;
+        }
+    }
+    for (round, node) in (0..2).flat_map(|round| (1..=5).map(move |node| (round, node))) {
+        assert_eq!(import_at(&cluster, node, 3, series(&format!("few{round}_{node}"), 20, 1)).await?, 204, "node {node}");
+    }
+    cluster.finish()
+}
+
 #[tokio::test]
 async fn concurrent_writes_that_meet_the_limit_leave_the_reserve_to_others() -> TestResult {
     let cluster = Cluster::start_with(TERN, 3, &["--memory-limit", "1GiB", "--ingest-series-bytes-max", "128MiB"]).await?;
