@@ -45,7 +45,7 @@ pub enum WriteError {
     #[error("seals are behind, and each node may write {rate} bytes per second")]
     Delayed { rate: u64 },
     /// Only with [`crate::WriteConditions::series_bytes_max`]. This attempt has written nothing.
-    #[error("new series have reached ingest.series_bytes_max during this write; try again to store the known series")]
+    #[error("series have reached ingest.series_bytes_max during this write; try again to store the known series")]
     SeriesFull,
     /// This node is stopping; retry on another one.
     #[error("this node is shutting down")]

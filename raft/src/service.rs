@@ -241,7 +241,8 @@ impl RaftPeer for RaftService {
                     };
                     let proposal = Proposal { batch_id, payload: request.payload };
                     let series_bytes_max = request.series_bytes_max.map(|bytes| bytes as usize);
-                    let conditions = WriteConditions { without_lookups: request.without_lookups, series_bytes_max };
+                    let conditions =
+                        WriteConditions { without_lookups: request.without_lookups, series_bytes_max, is_backfill: request.is_backfill };
                     let proposing = context.proposals.propose_here(request.group, proposal, conditions);
                     let result = tokio::time::timeout(limit, proposing).await.unwrap_or(Err(Rejected::Unknown));
                     let _ = answers.send(Ok(forward::answer_to_proto(request.id, result))).await;

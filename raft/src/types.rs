@@ -82,6 +82,8 @@ pub struct WriteConditions {
     /// Fail with [`crate::WriteError::SeriesFull`] if the batch has a new series, and the shard has used its part of so many bytes for each
     /// node's series. The sender's own replica cannot tell, because it lags.
     pub series_bytes_max: Option<usize>,
+    /// Fail so also without a new series: samples in old days make the index grow too.
+    pub is_backfill: bool,
 }
 
 /// A batch of a shard that was applied.

@@ -14,7 +14,7 @@ use support::{Cluster, settings};
 use tls::NodeTls;
 use tonic::Code;
 
-const WITHOUT_LOOKUPS: raft::WriteConditions = raft::WriteConditions { without_lookups: true, series_bytes_max: None };
+const WITHOUT_LOOKUPS: raft::WriteConditions = raft::WriteConditions { without_lookups: true, series_bytes_max: None, is_backfill: false };
 
 #[test]
 fn three_nodes_found_a_cluster_and_replicate() {
@@ -227,6 +227,11 @@ fn a_sender_can_name_a_lower_limit_for_new_series() {
         for node in 1..=3 {
             assert_eq!(write(node, "new", 1).await, Err(raft::WriteError::SeriesFull), "node {node}");
             assert_eq!(write(node, "known", 1).await.unwrap().outcome.duplicates, 1);
+            let backfill = raft::WriteConditions { series_bytes_max: Some(1), is_backfill: true, without_lookups: false };
+            assert_eq!(
+                cluster.node(node).write_if(0, support::batch("known"), backfill, deadline).await,
+                Err(raft::WriteError::SeriesFull)
+            );
         }
         cluster.stop().await;
     });

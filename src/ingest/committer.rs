@@ -170,7 +170,7 @@ impl Committer {
         let (mut total, mut last) = (PartOutcome::default(), None);
         for batch in batches {
             let shard = batch.shard;
-            let Written { outcome, entry } = self.commit_batch(batch, routed.room(shard), commit).await?;
+            let Written { outcome, entry } = self.commit_batch(batch, routed, commit).await?;
             if outcome.unknown_series == 0 {
                 merge(&mut total, outcome);
                 last = Some(ShardEntry { shard, entry });
@@ -178,7 +178,7 @@ impl Committer {
             }
             let mut again = PartOutcome::default();
             for batch in self.router.encode_again(routed, shard, commit.conflicts, commit.memory)? {
-                let Written { outcome, entry } = self.commit_batch(batch, routed.room(shard), commit).await?;
+                let Written { outcome, entry } = self.commit_batch(batch, routed, commit).await?;
                 if outcome.unknown_series > 0 {
                     return Err(unaccounted(shard, &outcome));
                 }
@@ -192,7 +192,7 @@ impl Committer {
     }
 
     /// Commits a batch, in parts if its lookups take long. Returns the log entry of the last part.
-    async fn commit_batch(&self, batch: ShardBatch, room: Room, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
+    async fn commit_batch(&self, batch: ShardBatch, routed: &Routed, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
         let (shard, is_large, mut payload) = (batch.shard, batch.is_large(), batch.payload.clone());
         let queue = Arc::clone(self.queues.lock().entry(shard).or_insert_with(|| Arc::new(ShardQueue::new(self.timeout))));
         let mut delay = Delay::of(&batch, &queue, commit.client);
@@ -203,8 +203,9 @@ impl Committer {
         let mut has_dry_run = self.node.replica_for_estimates(shard).is_some();
         // Replicas seal at different moments, so the local one does not know the leader's head, or what the leader must read from disk.
         let (mut asks_leader, mut is_slow_at_leader) = (!has_dry_run || !self.node.leads(shard), false);
-        let series_bytes_max = (room != Room::ForNone).then(|| self.limits.bytes_max_without_reserve());
-        let conditions = |without_lookups| WriteConditions { without_lookups, series_bytes_max };
+        let (room, is_backfill) = (routed.room(shard), routed.is_backfill);
+        let series_bytes_max = (room != Room::ForNone || is_backfill).then(|| self.limits.bytes_max_without_reserve());
+        let conditions = |without_lookups| WriteConditions { without_lookups, series_bytes_max, is_backfill };
         loop {
             let Part { payload: part, has_lookups, is_slow, is_too_slow, rest } = match has_dry_run {
                 true => self.first_part(shard, payload.clone(), commit.client.id()).await?,

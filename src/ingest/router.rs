@@ -96,11 +96,11 @@ impl Router {
         memory.resize(needed(&columns))?;
         let dedup = Some(&self.settings.dedup).filter(|dedup| may_be_ha_pair && !dedup.interval.is_zero());
         dedup.inspect(|dedup| columns.leave_out(Arc::clone(&dedup.label)));
-        let bounds = match self.node.series_bytes() < self.settings.series_limits.series_bytes_max {
-            true => Bounds::now(self.retention.longest, &self.settings),
-            false => Bounds::while_full(self.retention.longest, &self.settings),
-        };
+        let recent = Bounds::while_full(self.retention.longest, &self.settings);
+        let bounds = if self.limits.takes_backfill(&self.node) { Bounds::now(self.retention.longest, &self.settings) } else { recent };
         let mut routed = Routed::new(columns, body, topology, bounds, &self.cache, &self.hasher)?;
+        let old = bounds.oldest_ms..recent.oldest_ms;
+        routed.is_backfill = !old.is_empty() && routed.columns().timestamps.iter().any(|time| old.contains(time));
         routed.begin_refusals(origins.part_starts());
         dedup.inspect(|dedup| routed.find_ha_replicas(dedup.interval));
         // A request that was decoded again may need more.

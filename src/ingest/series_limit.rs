@@ -143,6 +143,11 @@ impl SeriesLimits {
         node.series_bytes().checked_sub(self.settings.series_bytes_max).or(memory_limiter::is_exhausted().then_some(0))
     }
 
+    /// Whether samples may be older than [`crate::ingest::bounds::Bounds::while_full`] allows.
+    pub fn takes_backfill(&self, node: &Node) -> bool {
+        node.series_bytes() < self.settings.series_bytes_max && !self.is_full_elsewhere()
+    }
+
     /// The reserve for a write, at this node's level.
     pub fn reserve(&self, node: &Node, shards: u32, origins: &Arc<Origins>) -> Reserve {
         Reserve { allowances: Arc::clone(&self.allowances), origins: Arc::clone(origins), level: self.reserve_level(node, shards), shards }

@@ -85,7 +85,7 @@ async fn concurrent_writes_that_meet_the_limit_leave_the_reserve_to_others() -> 
 
 #[tokio::test]
 async fn a_node_whose_series_take_less_than_the_leaders_refuses_a_write_as_a_whole_only_once() -> TestResult {
-    let flags = ["--memory-limit", "1GiB", "--ingest-series-bytes-max", "24MiB"];
+    let flags = ["--memory-limit", "1GiB", "--ingest-series-bytes-max", "24MiB", "--storage-retention", "1y"];
     // Deduplication makes each series larger.
     let mut cluster = Cluster::start_with(TERN, 3, &[&flags[..], &["--ingest-dedup-interval", "15s"]].concat()).await?;
     cluster.terminate(1).await?;
@@ -98,6 +98,12 @@ async fn a_node_whose_series_take_less_than_the_leaders_refuses_a_write_as_a_who
             503 => {
                 assert_eq!(import(&cluster, 3, series("few", 20, 10)).await?, 204);
                 assert_ne!(import(&cluster, 2, lines()).await?, 503);
+                // A restart forgets that the leaders are full.
+                cluster.terminate(1).await?;
+                cluster.start_node(1)?;
+                cluster.wait_ready().await?;
+                let backfill = series("m0", 1000, 1).replace('\n', &format!(" {}\n", now_ms() - 100 * 86_400_000));
+                assert_eq!([import(&cluster, 2, backfill.clone()).await?, import(&cluster, 2, backfill).await?], [503, 400]);
                 return cluster.finish();
             }
             status => assert_eq!(status, 204, "write {number}"),

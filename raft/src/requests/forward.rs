@@ -46,9 +46,10 @@ impl Forwarder {
         });
         let deadline_ms = u32::try_from(remaining.as_millis()).unwrap_or(u32::MAX);
         let batch_id = Some(convert::batch_id_to_proto(&proposal.batch_id));
-        let (payload, without_lookups) = (proposal.payload, conditions.without_lookups);
+        let (payload, WriteConditions { without_lookups, is_backfill, .. }) = (proposal.payload, conditions);
         let series_bytes_max = conditions.series_bytes_max.map(|bytes| bytes as u64);
-        let request = |id| wire::ProposeRequest { id, group, deadline_ms, payload, batch_id, without_lookups, series_bytes_max };
+        let request =
+            |id| wire::ProposeRequest { id, group, deadline_ms, payload, batch_id, without_lookups, series_bytes_max, is_backfill };
         stream.call(request).await.map_err(|_| Rejected::Unknown).and_then(answer_from_proto)
     }
 }

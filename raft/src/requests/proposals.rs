@@ -94,7 +94,7 @@ impl Proposals {
         };
         let (grows, deletes, rolls_up) = parsed.map_err(Rejected::Refused)?;
         // Before the other checks, because it may wait.
-        let series = match shard_of(group).filter(|_| series_bytes > 0) {
+        let series = match shard_of(group).filter(|_| series_bytes > 0 || conditions.is_backfill) {
             Some(shard) => {
                 Some(self.unapplied_series.admit(&self.common, shard, (proposal.payload.clone(), series_bytes), conditions).await?)
             }

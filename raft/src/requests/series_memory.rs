@@ -43,7 +43,7 @@ pub struct UnappliedSeries(Mutex<HashMap<ShardId, Arc<Semaphore>>>);
 impl UnappliedSeries {
     /// Waits until a batch whose series may take `bytes` can be proposed. Keep the permit until it is applied.
     ///
-    /// Errors: [`Rejected::Refused`] if the limit is reached and one of the series is new; [`Rejected::SeriesFull`] for that of
+    /// Errors: [`Rejected::Refused`] if the limit is reached and one of the series is new, or it is a backfill; [`Rejected::SeriesFull`] for that of
     /// `conditions`.
     pub async fn admit(
         &self,
@@ -64,6 +64,9 @@ impl UnappliedSeries {
             _ if series_bytes(common) > limit => Rejected::Refused(SERIES_FULL.to_owned()),
             _ => return Ok(permit),
         };
+        if conditions.is_backfill {
+            return Err(refusal);
+        }
         let has_new = move || Some(replica.find(BatchReader::parse(&payload).ok()?.definitions()).ok()?.contains(&storage::UNKNOWN_SERIES));
         match runtime::blocking(has_new).await {
             Ok(Some(true)) => Err(refusal),

@@ -78,6 +78,8 @@ pub struct Routed {
     pub(super) reserve: Option<Reserve>,
     /// What the answered lookups have found.
     rooms: Vec<(ShardId, Room)>,
+    /// Whether it has samples that a full node would reject as too old.
+    pub is_backfill: bool,
     pub refusals: Refusals,
 }
 
@@ -114,6 +116,7 @@ impl Routed {
             open_lookups,
             reserve: None,
             rooms: Vec::new(),
+            is_backfill: false,
             refusals,
         };
         routed.look_up_in_cache(cache, hasher);
