@@ -204,7 +204,7 @@ impl Committer {
         // Replicas seal at different moments, so the local one does not know the leader's head, or what the leader must read from disk.
         let (mut asks_leader, mut is_slow_at_leader) = (!has_dry_run || !self.node.leads(shard), false);
         let (room, is_backfill) = (routed.room(shard), routed.is_backfill);
-        let series_bytes_max = (room != Room::ForNone || is_backfill).then(|| self.limits.bytes_max_without_reserve());
+        let series_bytes_max = (room != Room::ForNone || is_backfill).then(|| self.limits.bytes_max_without_allowance());
         let conditions = |without_lookups| WriteConditions { without_lookups, series_bytes_max, is_backfill };
         loop {
             let Part { payload: part, has_lookups, is_slow, is_too_slow, rest } = match has_dry_run {

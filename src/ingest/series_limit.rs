@@ -12,7 +12,7 @@ use storage::{Shard, UNKNOWN_SERIES};
 use crate::clock;
 use crate::config::{BySelector, SeriesLimitSettings};
 use crate::ingest::origin::Origins;
-use crate::ingest::series_reserve::{Allowances, Reserve, ReserveLevel};
+use crate::ingest::series_reserve::{Allowances, FREE_PART, Reserve, ReserveLevel};
 use crate::system::cpu_time::CpuTimer;
 use crate::system::memory_limiter;
 use crate::system::mutex::Mutex;
@@ -78,9 +78,10 @@ impl SeriesLimits {
         SeriesLimits { slow_counts, allowances: Arc::new(Allowances::new(allowance)), full_elsewhere_at, settings }
     }
 
-    /// Where a shard's leader refuses new series that are not from the [`Reserve`]. Writes in progress may exceed the limit a little.
-    pub fn bytes_max_without_reserve(&self) -> usize {
-        self.settings.series_bytes_max.saturating_add(memory_limiter::capped(64 << 20, 256))
+    /// Where a shard's leader refuses new series that have no allowance. Writes in progress may exceed the limit a little.
+    pub fn bytes_max_without_allowance(&self) -> usize {
+        let free_bytes = ((self.settings.series_bytes_max / RESERVE_DIVISOR) as f64 * FREE_PART) as usize;
+        self.settings.series_bytes_max.saturating_add(memory_limiter::capped(64 << 20, 256).max(free_bytes))
     }
 
     /// Records that a batch was refused because a leader or replica has no memory for its series.
@@ -157,9 +158,9 @@ impl SeriesLimits {
     pub fn reserve_level(&self, node: &Node, shards: u32) -> ReserveLevel {
         let excess = self.excess_bytes(node).or(self.is_full_elsewhere().then_some(0));
         let of_series = excess.unwrap_or(0) as f64 / (self.settings.series_bytes_max / RESERVE_DIVISOR).max(1) as f64;
-        let used = match (memory_limiter::is_above_hard_limit(), memory_limiter::is_exhausted()) {
+        let used = match (memory_limiter::is_above_hard_limit(), memory_limiter::is_exhausted() || self.is_full_elsewhere()) {
             (true, _) => 1.0,
-            (_, true) => of_series.max(Reserve::USED_WHEN_EXHAUSTED),
+            (_, true) => of_series.max(FREE_PART),
             _ => of_series,
         };
         // With memory left, it is a limit on the number of series that was reached.

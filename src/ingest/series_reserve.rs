@@ -15,12 +15,11 @@ use crate::system::mutex::Mutex;
 const PERIOD: Duration = Duration::from_secs(3600);
 /// Further senders get nothing until the period ends. As many again are left for exempt series.
 const SENDERS_MAX: usize = 4096;
-/// Series that are exempt from the limits need no allowance until this part of the reserve is used.
-const FREE_PART: f64 = 1.0 / 16.0;
+/// Series that are exempt from the limits need no allowance until this part of the reserve is used. That much counts as used while the
+/// process is short of memory, or another node is full.
+pub const FREE_PART: f64 = 1.0 / 16.0;
 /// Other series may take this part.
 const ORDINARY_PART: f64 = 2.0 / 3.0;
-/// Exempt series have their own allowance, which is larger by this factor.
-const EXEMPT_FACTOR: usize = 4;
 /// After a period in which a sender was refused, its allowance is divided by this. Whoever has filled the memory usually keeps sending.
 const REFUSED_DIVISOR: usize = 16;
 
@@ -50,7 +49,7 @@ pub struct Allowances {
 }
 
 impl Allowances {
-    /// Each sender may take `bytes_max` in an hour, for series that are not exempt.
+    /// Each sender may take `bytes_max` in an hour, and as much again for exempt series.
     pub fn new(bytes_max: usize) -> Allowances {
         Allowances { bytes_max, period: Mutex::new(Period { began: Instant::now(), senders: HashMap::new(), charged: HashSet::new() }) }
     }
@@ -58,15 +57,12 @@ impl Allowances {
     fn take(&self, (sender, is_exempt): (u64, bool), (series, shards): (SeriesHash, u32), bytes: usize, now: Instant) -> bool {
         let key = (sender, labels::shard_of(series, shards), is_exempt);
         let Period { began, senders, charged } = &mut *self.period.lock();
-        let new = |is_exempt, divisor| Allowance {
-            bytes_left: self.bytes_max * if is_exempt { EXEMPT_FACTOR } else { 1 } / divisor / shards as usize,
-            was_refused: false,
-        };
+        let new = |divisor| Allowance { bytes_left: self.bytes_max / divisor / shards as usize, was_refused: false };
         let age = now.saturating_duration_since(*began);
         if age >= PERIOD {
             (*began, *charged) = (now, HashSet::new());
             senders.retain(|_, allowance| allowance.was_refused && age < 2 * PERIOD);
-            senders.iter_mut().for_each(|((.., is_exempt), allowance)| *allowance = new(*is_exempt, REFUSED_DIVISOR));
+            senders.values_mut().for_each(|allowance| *allowance = new(REFUSED_DIVISOR));
         }
         if charged.contains(&series) {
             return true;
@@ -74,7 +70,7 @@ impl Allowances {
         if senders.len() >= SENDERS_MAX * shards as usize * (1 + usize::from(is_exempt)) && !senders.contains_key(&key) {
             return false;
         }
-        let allowance = senders.entry(key).or_insert_with(|| new(is_exempt, 1));
+        let allowance = senders.entry(key).or_insert_with(|| new(1));
         let left = allowance.bytes_left.checked_sub(bytes);
         allowance.was_refused |= left.is_none();
         let Some(left) = left else { return false };
@@ -95,6 +91,13 @@ pub struct ReserveLevel {
     pub remaining_count: usize,
 }
 
+impl ReserveLevel {
+    /// Whether every series needs an allowance. Otherwise nothing bounds the exempt series of one write.
+    pub fn is_rationed(&self) -> bool {
+        self.used >= FREE_PART
+    }
+}
+
 /// The reserve as one write finds it.
 pub struct Reserve {
     pub allowances: Arc<Allowances>,
@@ -104,9 +107,6 @@ pub struct Reserve {
 }
 
 impl Reserve {
-    /// The least that counts as used while the process is short of memory, whatever its series take.
-    pub const USED_WHEN_EXHAUSTED: f64 = FREE_PART;
-
     /// Whether a new series beyond the limits is accepted. `series` is its index in the write, `canonical` its labels, and `count` how many
     /// were accepted for its shard before. For `is_exempt`, see `SampleColumns::exempt_from_limits`.
     pub fn admits(&self, series: usize, (hash, canonical): (SeriesHash, &[u8]), is_exempt: bool, count: usize) -> bool {
@@ -115,7 +115,7 @@ impl Reserve {
         let has_allowance = || self.origins.sender_id(series).is_some_and(take);
         let ReserveLevel { used, remaining_count } = self.level;
         match is_exempt {
-            true => used < FREE_PART || (used < 1.0 && has_allowance()),
+            true => !self.level.is_rationed() || (used < 1.0 && has_allowance()),
             false => used < ORDINARY_PART && count < remaining_count && has_allowance(),
         }
     }
@@ -132,7 +132,7 @@ mod tests {
         let taken = [(1, 60), (1, 60), (2, 60), (1, 40), (1, 1), (3, 101)].map(|(sender, bytes)| take(sender, bytes));
         assert_eq!(taken, [true, false, true, true, false, false]);
         assert_eq!((10..10_000).filter(|sender| take(*sender, 1)).count(), SENDERS_MAX - 3);
-        assert!(take(2, 40) && allowances.take((1, true), (rand::random(), 1), 400, now));
+        assert!(take(2, 40) && allowances.take((1, true), (rand::random(), 1), 100, now));
         let later = |sender, bytes, periods: u32| allowances.take((sender, false), (rand::random(), 1), bytes, now + periods * PERIOD);
         assert!(later(2, 100, 1) && later(1, 6, 1) && !later(3, 7, 1), "those that were refused get less");
         assert!(later(1, 100, 2) && !later(3, 7, 2) && later(3, 100, 4));
@@ -164,7 +164,7 @@ mod tests {
             (0..50).filter(|series| reserve.admits(*series, (*series as SeriesHash, &labels), is_exempt, *series)).count()
         };
         let parts = [0.0, 0.5, 0.7, 1.0];
-        assert_eq!(parts.map(|used| admitted(Origins::of_rules(), used, 0, true)), [50, 8, 8, 0]);
+        assert_eq!(parts.map(|used| admitted(Origins::of_rules(), used, 0, true)), [50, 2, 2, 0]);
         assert_eq!(parts.map(|used| admitted(Origins::of_rules(), used, 50, false)), [2, 2, 0, 0]);
         assert_eq!(admitted(Origins::of_rules(), 0.0, 1, false), 1);
         assert_eq!(admitted(Origins::default(), 0.0, 50, false), 0, "such as stale markers");

@@ -1,7 +1,10 @@
 //! A sender that fills the memory for series does not keep the new series of others out.
 
+use std::time::Duration;
+
 use serde_json::json;
 use tern_jepsen::cluster::Cluster;
+use tern_jepsen::wait;
 
 use super::neighbours::{client_at, job, series};
 use crate::scraping::{self, Configuration, Target};
@@ -143,6 +146,29 @@ async fn the_generated_series_of_one_job_leave_a_reserve_to_other_jobs_and_write
     scraping::expect_now(&client, "max(count_over_time(up{job='long'}[1h])) >= bool 2", Some(1.0)).await?;
     reload(json!([long, job("healthy", "1s", &healthy.address, 1)])).await?;
     scraping::expect_now(&client, "m{job='healthy'} + up", Some(2.0)).await?;
+    assert_eq!(import(&cluster, 3, series("few", 20, 10)).await?, 204);
+    cluster.finish()
+}
+
+/// Their series are exempt from the limits. In other shards than the series that they are about, all their label names are new.
+#[tokio::test]
+async fn the_alerts_of_one_evaluation_leave_the_reserve_to_others() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--memory-limit", "1GiB", "--ingest-series-bytes-max", "192MiB"]).await?;
+    let client = cluster.client(1);
+    let wide = |series| format!("wide{{{}}} 1\n", String::from_iter((0..200).map(|name| format!("l{series}_{name}=\"1\","))));
+    assert_eq!(import(&cluster, 2, (0..600).map(wide).collect()).await?, 204);
+    for number in 0.. {
+        if import(&cluster, 2, series(&format!("filling{number}"), 30, 16_000)).await? == 400 {
+            break;
+        }
+    }
+    expect_status(&client.post("/config/v1/rules/n", &[], "{name: g, interval: 5s, rules: [{alert: Wide, expr: wide}]}").await?, 202);
+    scraping::expect_now(&client, "count(ALERTS) > bool 0", Some(1.0)).await?;
+    wait::until("the evaluation to end", Duration::from_secs(60), || async {
+        let rules = client.get("/api/v1/rules", &[("exclude_alerts", "true")]).await.map_err(|error| error.to_string())?.text();
+        if rules.contains("series_bytes_max") { Ok(()) } else { Err(rules) }
+    })
+    .await?;
     assert_eq!(import(&cluster, 3, series("few", 20, 10)).await?, 204);
     cluster.finish()
 }

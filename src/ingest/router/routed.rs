@@ -287,7 +287,7 @@ impl Routed {
     /// Records the ids that a replica returned, in the order of `part.hashes`.
     pub(super) fn learn(&mut self, cache: &SeriesCache, part: &ShardLookup, ids: &[SeriesId]) {
         let (view, mut learnt, mut from_reserve) = (cache.view(), Vec::new(), HashSet::new());
-        self.rooms.push((part.shard, Room::of(ids)));
+        self.rooms.push((part.shard, Room::of(ids, self.reserve.as_ref())));
         for (&at, &series_id) in part.at.iter().zip(ids) {
             let series = self.resolved.series[at] as usize;
             match series_id {

@@ -24,16 +24,18 @@ pub(super) fn label_cause(problem: &formats::label_forms::LabelProblem) -> Refus
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Room {
     ForAll,
+    /// Or only for those that are exempt from the limits.
     ForSome,
-    /// Those that the request still has are from the [`Reserve`].
+    /// Those that the request still has are within allowances of the [`Reserve`].
     ForNone,
     /// No replica has answered.
     Unknown,
 }
 
 impl Room {
-    pub(super) fn of(ids: &[SeriesId]) -> Room {
-        match (ids.contains(&OVER_LIMIT), ids.contains(&UNKNOWN_SERIES)) {
+    pub(super) fn of(ids: &[SeriesId], reserve: Option<&Reserve>) -> Room {
+        let takes_exempt = reserve.is_some_and(|reserve| !reserve.level.is_rationed());
+        match (ids.contains(&OVER_LIMIT), takes_exempt || ids.contains(&UNKNOWN_SERIES)) {
             (false, _) => Room::ForAll,
             (true, true) => Room::ForSome,
             (true, false) => Room::ForNone,
