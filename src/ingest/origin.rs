@@ -44,14 +44,27 @@ impl Protocol {
     }
 }
 
+/// Stands for whoever chooses the series of a write: a remote client, a job or namespace, or a kind of the node's own work.
+#[derive(Clone, Copy, Debug)]
+pub struct SenderId {
+    pub own: u64,
+    /// That of its Kubernetes cluster, if it is a namespace.
+    pub cluster: Option<u64>,
+}
+
+impl From<u64> for SenderId {
+    fn from(own: u64) -> SenderId {
+        SenderId { own, cluster: None }
+    }
+}
+
 /// One request, target or rule. Rejected samples are recorded under it.
 #[derive(Debug)]
 pub struct Origin {
     pub protocol: Protocol,
     /// The client whose share of the node's resources the write uses.
     pub client: Client,
-    /// Stands for whoever chooses its series: a remote client, a job or namespace, or a kind of the node's own work.
-    sender_id: u64,
+    sender_id: SenderId,
     /// The user agent of a request; the full name of a target or rule.
     name: String,
     /// The time and message of the last rejection.
@@ -60,13 +73,13 @@ pub struct Origin {
 
 impl Origin {
     pub fn new(protocol: Protocol, client: Client, name: String) -> Origin {
-        let sender_id = if client == Client::Node { protocol as u64 } else { client.id() };
+        let sender_id = if client == Client::Node { protocol as u64 } else { client.id() }.into();
         Origin { protocol, client, sender_id, name, last_refusal: Mutex::default() }
     }
 
-    /// A target of the job or namespace with this random number.
-    pub fn of_target(job: u64, name: String) -> Origin {
-        Origin { sender_id: job, ..Origin::new(Protocol::Scrape, Client::Node, name) }
+    /// A target of the job or namespace with this id.
+    pub fn of_target(sender_id: SenderId, name: String) -> Origin {
+        Origin { sender_id, ..Origin::new(Protocol::Scrape, Client::Node, name) }
     }
 
     /// A readable name: `user agent at 10.0.0.7 (vmagent)`, or the target or rule.
@@ -101,7 +114,7 @@ pub struct Origins {
     /// If it is not that of the first origin.
     client: Option<Client>,
     /// Of the series without an origin.
-    sender_id: Option<u64>,
+    sender_id: Option<SenderId>,
 }
 
 impl Origins {
@@ -112,7 +125,7 @@ impl Origins {
 
     /// For samples of rules whose rejections are not recorded.
     pub fn of_rules() -> Origins {
-        Origins { sender_id: Some(Protocol::Rule as u64), ..Origins::default() }
+        Origins { sender_id: Some((Protocol::Rule as u64).into()), ..Origins::default() }
     }
 
     /// Assigns the series from `first_series` on to `origin`. Decoder rejections and conflicts are attributed to the first origin.
@@ -135,7 +148,7 @@ impl Origins {
     }
 
     /// Stands for the sender of the series with this index. `None` for stale markers and for what is written again.
-    pub fn sender_id(&self, series: usize) -> Option<u64> {
+    pub fn sender_id(&self, series: usize) -> Option<SenderId> {
         let part = self.starts.partition_point(|start| *start <= series);
         self.origins.get(part).map(|origin| origin.sender_id).or(self.sender_id)
     }

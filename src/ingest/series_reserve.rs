@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use storage::labels::{self, SeriesHash, ShardId};
 
-use crate::ingest::origin::Origins;
+use crate::ingest::origin::{Origins, SenderId};
 use crate::system::mutex::Mutex;
 
 const PERIOD: Duration = Duration::from_secs(3600);
@@ -20,6 +20,8 @@ const SENDERS_MAX: usize = 4096;
 pub const FREE_PART: f64 = 1.0 / 16.0;
 /// Other series may take this part.
 const ORDINARY_PART: f64 = 2.0 / 3.0;
+/// A Kubernetes cluster has one allowance, and each of its namespaces may take that divided by this.
+const NAMESPACE_DIVISOR: usize = 4;
 /// After a period in which a sender was refused, its allowance is divided by this. Whoever has filled the memory usually keeps sending.
 const REFUSED_DIVISOR: usize = 16;
 
@@ -27,8 +29,10 @@ const REFUSED_DIVISOR: usize = 16;
 /// each has an equal part of a sender's allowance.
 type Key = (u64, ShardId, bool);
 
+#[derive(Default)]
 struct Allowance {
-    bytes_left: usize,
+    bytes_taken: usize,
+    was_refused_before: bool,
     was_refused: bool,
 }
 
@@ -54,27 +58,32 @@ impl Allowances {
         Allowances { bytes_max, period: Mutex::new(Period { began: Instant::now(), senders: HashMap::new(), charged: HashSet::new() }) }
     }
 
-    fn take(&self, (sender, is_exempt): (u64, bool), (series, shards): (SeriesHash, u32), bytes: usize, now: Instant) -> bool {
-        let key = (sender, labels::shard_of(series, shards), is_exempt);
+    fn take(&self, (sender, is_exempt): (SenderId, bool), (series, shards): (SeriesHash, u32), bytes: usize, now: Instant) -> bool {
         let Period { began, senders, charged } = &mut *self.period.lock();
-        let new = |divisor| Allowance { bytes_left: self.bytes_max / divisor / shards as usize, was_refused: false };
         let age = now.saturating_duration_since(*began);
         if age >= PERIOD {
             (*began, *charged) = (now, HashSet::new());
             senders.retain(|_, allowance| allowance.was_refused && age < 2 * PERIOD);
-            senders.values_mut().for_each(|allowance| *allowance = new(REFUSED_DIVISOR));
+            senders.values_mut().for_each(|allowance| *allowance = Allowance { was_refused_before: true, ..Allowance::default() });
         }
         if charged.contains(&series) {
             return true;
         }
-        if senders.len() >= SENDERS_MAX * shards as usize * (1 + usize::from(is_exempt)) && !senders.contains_key(&key) {
-            return false;
+        let key = |id| (id, labels::shard_of(series, shards), is_exempt);
+        let own = (key(sender.own), if sender.cluster.is_some() { NAMESPACE_DIVISOR } else { 1 });
+        let payers = || std::iter::once(own).chain(sender.cluster.map(|cluster| (key(cluster), 1)));
+        for (key, divisor) in payers() {
+            if senders.len() >= SENDERS_MAX * shards as usize * (1 + usize::from(is_exempt)) && !senders.contains_key(&key) {
+                return false;
+            }
+            let allowance = senders.entry(key).or_default();
+            let divisor = divisor * shards as usize * if allowance.was_refused_before { REFUSED_DIVISOR } else { 1 };
+            if allowance.bytes_taken + bytes > self.bytes_max / divisor {
+                allowance.was_refused = true;
+                return false;
+            }
         }
-        let allowance = senders.entry(key).or_insert_with(|| new(1));
-        let left = allowance.bytes_left.checked_sub(bytes);
-        allowance.was_refused |= left.is_none();
-        let Some(left) = left else { return false };
-        allowance.bytes_left = left;
+        payers().for_each(|(key, _)| senders.entry(key).or_default().bytes_taken += bytes);
         if charged.len() < self.bytes_max / BYTES_PER_HASH {
             charged.insert(series);
         }
@@ -128,12 +137,13 @@ mod tests {
     #[test]
     fn each_sender_has_its_own_allowance_in_each_period() {
         let (allowances, now) = (Allowances::new(100), Instant::now());
-        let take = |sender, bytes| allowances.take((sender, false), (rand::random(), 1), bytes, now);
+        let take = |sender: u64, bytes| allowances.take((sender.into(), false), (rand::random(), 1), bytes, now);
         let taken = [(1, 60), (1, 60), (2, 60), (1, 40), (1, 1), (3, 101)].map(|(sender, bytes)| take(sender, bytes));
         assert_eq!(taken, [true, false, true, true, false, false]);
         assert_eq!((10..10_000).filter(|sender| take(*sender, 1)).count(), SENDERS_MAX - 3);
-        assert!(take(2, 40) && allowances.take((1, true), (rand::random(), 1), 100, now));
-        let later = |sender, bytes, periods: u32| allowances.take((sender, false), (rand::random(), 1), bytes, now + periods * PERIOD);
+        assert!(take(2, 40) && allowances.take((1.into(), true), (rand::random(), 1), 100, now));
+        let later =
+            |sender: u64, bytes, periods: u32| allowances.take((sender.into(), false), (rand::random(), 1), bytes, now + periods * PERIOD);
         assert!(later(2, 100, 1) && later(1, 6, 1) && !later(3, 7, 1), "those that were refused get less");
         assert!(later(1, 100, 2) && !later(3, 7, 2) && later(3, 100, 4));
     }
@@ -142,7 +152,7 @@ mod tests {
     fn a_series_is_charged_once_however_often_its_write_is_retried() {
         let (allowances, now) = (Allowances::new(1000), Instant::now());
         assert_eq!(
-            [7, 7, 7, 8, 9, 9].map(|series| allowances.take((1, false), (series, 1), 500, now)),
+            [7, 7, 7, 8, 9, 9].map(|series| allowances.take((1.into(), false), (series, 1), 500, now)),
             [true, true, true, true, false, false]
         );
     }
@@ -151,7 +161,16 @@ mod tests {
     fn series_of_one_shard_get_its_part_of_an_allowance() {
         let (allowances, now) = (Allowances::new(3000), Instant::now());
         let aimed = std::iter::repeat_with(rand::random).filter(|series| labels::shard_of(*series, 3) == 0).take(100);
-        assert_eq!(aimed.filter(|series| allowances.take((1, false), (*series, 3), 100, now)).count(), 10);
+        assert_eq!(aimed.filter(|series| allowances.take((1.into(), false), (*series, 3), 100, now)).count(), 10);
+    }
+
+    #[test]
+    fn the_namespaces_of_a_cluster_share_one_allowance() {
+        let (allowances, now) = (Allowances::new(800), Instant::now());
+        let take = |own, cluster| allowances.take((SenderId { own, cluster: Some(cluster) }, false), (rand::random(), 1), 100, now);
+        let taken = |own, cluster| (0..20).filter(|_| take(own, cluster)).count();
+        assert_eq!([10, 11, 12, 13, 14].map(|namespace| taken(namespace, 1)), [2, 2, 2, 2, 0]);
+        assert_eq!(taken(20, 2), 2);
     }
 
     #[test]

@@ -15,6 +15,7 @@ use tokio::sync::Semaphore;
 
 use super::parsers::{Parsers, SharedParsers};
 use crate::fairness::{BudgetExceeded, FairBudget, FairSemaphore, Lease, OutgoingQuota, Permit, Share, with_reserved};
+use crate::ingest::origin::SenderId;
 use crate::system::mutex::Mutex;
 
 /// Concurrent writes of samples with their own timestamps. These can be slow to apply, and must leave the write slots to other scrapes.
@@ -87,6 +88,10 @@ impl Quota {
             backlog: AtomicUsize::new(0),
             cluster,
         })
+    }
+
+    pub fn sender_id(&self) -> SenderId {
+        SenderId { own: self.id, cluster: self.cluster.as_ref().map(|cluster| cluster.quota.id) }
     }
 
     fn with_cluster(self: &Arc<Self>) -> impl Iterator<Item = &Arc<Quota>> {

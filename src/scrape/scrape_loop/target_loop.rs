@@ -124,7 +124,7 @@ impl TargetLoop {
     pub fn new(context: Arc<LoopContext>, quota: Arc<Quota>, first: &Assignment) -> TargetLoop {
         let name = format!("{:.1000} of job {}", first.target.url, first.job.config.job_name);
         TargetLoop {
-            origin: Arc::new(Origin::of_target(quota.id, name)),
+            origin: Arc::new(Origin::of_target(quota.sender_id(), name)),
             warns_for: first.target.interval.saturating_add(first.target.timeout).saturating_add(Duration::from_secs(1)),
             share: quota.in_flight.member(),
             label_share: quota.overhead.member(),
