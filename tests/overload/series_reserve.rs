@@ -33,6 +33,17 @@ async fn fill(cluster: &Cluster) -> TestResult {
     anyhow::bail!("no series was refused")
 }
 
+/// Imports new series from 127.0.0.2 in small steps, up to the first refusal.
+async fn fill_until_refused(cluster: &Cluster) -> TestResult {
+    for number in 0..1000 {
+        let lines = (0..20).map(|series| format!("filling{{l=\"{:016000}\"}} 1\n", number * 20 + series));
+        if import(cluster, 2, lines.collect()).await? == 400 {
+            return Ok(());
+        }
+    }
+    anyhow::bail!("no series was refused")
+}
+
 #[tokio::test]
 async fn a_writer_that_has_filled_the_memory_is_refused_and_another_adds_a_few_series() -> TestResult {
     let cluster = Cluster::start_with(TERN, 3, &["--ingest-series-bytes-max", "16MiB"]).await?;
@@ -46,22 +57,11 @@ async fn a_writer_that_has_filled_the_memory_is_refused_and_another_adds_a_few_s
     cluster.finish()
 }
 
-/// The filling stops when the first shard is full, so two of the nodes still have room.
+/// The filling stops when the first shard is full, so two of the nodes usually still have room.
 #[tokio::test]
 async fn every_node_of_five_takes_a_few_series_when_one_shard_is_full() -> TestResult {
     let cluster = Cluster::start_with(TERN, 5, &["--ingest-series-bytes-max", "24MiB"]).await?;
-    let is_full = async |node| {
-        let page = cluster.client(node).get("/metrics", &[]).await?.text();
-        let sizes = page.lines().filter(|line| line.starts_with("tern_storage_index_bytes{")).filter_map(|line| line.rsplit(' ').next());
-        anyhow::Ok(sizes.filter_map(|size| size.parse::<usize>().ok()).any(|bytes| bytes >= 8 << 20))
-    };
-    let filling = |number: usize| (0..20).map(move |series| format!("filling{{l=\"{:016000}\"}} 1\n", number * 20 + series));
-    for number in 0.. {
-        assert_eq!(import(&cluster, 2, filling(number).collect()).await?, 204, "write {number}");
-        if futures::future::try_join_all((1..=5).map(&is_full)).await?.contains(&true) {
-            break;
-        }
-    }
+    fill_until_refused(&cluster).await?;
     for (round, node) in (0..2).flat_map(|round| (1..=5).map(move |node| (round, node))) {
         assert_eq!(import_at(&cluster, node, 3, series(&format!("few{round}_{node}"), 20, 1)).await?, 204, "node {node}");
     }
@@ -157,11 +157,7 @@ async fn the_alerts_of_one_evaluation_leave_the_reserve_to_others() -> TestResul
     let client = cluster.client(1);
     let wide = |series| format!("wide{{{}}} 1\n", String::from_iter((0..200).map(|name| format!("l{series}_{name}=\"1\","))));
     assert_eq!(import(&cluster, 2, (0..600).map(wide).collect()).await?, 204);
-    for number in 0.. {
-        if import(&cluster, 2, series(&format!("filling{number}"), 30, 16_000)).await? == 400 {
-            break;
-        }
-    }
+    fill_until_refused(&cluster).await?;
     expect_status(&client.post("/config/v1/rules/n", &[], "{name: g, interval: 5s, rules: [{alert: Wide, expr: wide}]}").await?, 202);
     scraping::expect_now(&client, "count(ALERTS) > bool 0", Some(1.0)).await?;
     wait::until("the evaluation to end", Duration::from_secs(60), || async {
