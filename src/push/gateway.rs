@@ -174,7 +174,7 @@ impl Gateway {
     ) -> Result<(WriteReport, PushedValue), PushFailure> {
         // Rejected stale markers are not a loss, and a push's losses are recorded only once.
         let is_recorded = request.method != Method::Delete && pushed.earlier_push_time.is_none();
-        let origins = if is_recorded { Origins::from(&request.origin) } else { Origins::default() };
+        let origins = if is_recorded { Origins::from(&request.origin) } else { Origins::of(request.origin.client.clone()) };
         let key = keys::key_of(&request.grouping, &self.node.meta().hash_key);
         let pushed = Arc::new(pushed);
         let locked = timeout_at(deadline, self.lock_group(&key, pushed.bytes, &request.origin.client)).await.map_err(|_| too_busy())?;
