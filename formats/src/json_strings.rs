@@ -3,11 +3,16 @@
 /// No name, value or number comes near this.
 pub const STRING_BYTES_MAX: usize = 1 << 20;
 
-/// Whether JSON, or its valid beginning, has a string of more than [`STRING_BYTES_MAX`], apart from the bytes that are exempt.
-pub fn has_long_string(json: &[u8], is_exempt: impl Fn(&u8) -> bool) -> bool {
+/// False if no string or number of `json` has more than [`STRING_BYTES_MAX`]. It reads few bytes of usual JSON.
+pub fn may_have_long_token(json: &[u8]) -> bool {
     // A quotation mark without a backslash before it begins or ends a string, and usual JSON has one every few bytes.
     let has_border = |part: &[u8; STRING_BYTES_MAX / 2]| part.windows(2).any(|pair| pair[0] != b'\\' && pair[1] == b'"');
-    if json.as_chunks().0.iter().all(has_border) {
+    !json.as_chunks().0.iter().all(has_border)
+}
+
+/// Whether JSON, or its valid beginning, has a string of more than [`STRING_BYTES_MAX`], apart from the bytes that are exempt.
+pub fn has_long_string(json: &[u8], is_exempt: impl Fn(&u8) -> bool) -> bool {
+    if !may_have_long_token(json) {
         return false;
     }
     let (mut bytes, mut length) = (json.iter(), None);

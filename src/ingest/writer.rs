@@ -112,7 +112,7 @@ impl Writer {
     ) -> Writer {
         let (router, metrics) = (Arc::new(router), Arc::clone(refusals.metrics()));
         let cores = memory_limiter::cores();
-        // A decoder checks the budget only between entries, so it may hold one uncounted entry, at worst as large as a body.
+        // A vector that grows may be copied, which the budget does not count; at worst it is as large as a body.
         let bodies_max = (settings.bytes_in_flight_max / settings.decompressed_bytes.max(1)).max(2);
         Writer {
             budget: ByteBudget::new(settings.bytes_in_flight_max),

@@ -10,6 +10,9 @@ use crate::request_limits::{DECODED_BYTES_MAX, check_decoded_bytes};
 /// The budget is asked whenever a request has grown by this much, so most requests never ask.
 const STEP_BYTES: usize = 256 << 10;
 
+/// A parser holds at most so many copies of the part that it reads: unescaped, repaired, and quoted in an error.
+const PART_COPIES: usize = 4;
+
 /// Where the memory of one request is accounted.
 pub trait MemoryBudget: Debug + Send + Sync {
     /// Whether decoding may hold `bytes` in all, beside the body. After one refusal it must refuse always, and its owner must fail the
@@ -25,6 +28,8 @@ pub(crate) struct Meter {
     next_bytes: usize,
     /// The sum of [`Self::hold`].
     held_bytes: usize,
+    /// See [`SampleColumns::hold_copies_of`].
+    longest_part_bytes: usize,
     is_refused: bool,
 }
 
@@ -88,5 +93,14 @@ impl SampleColumns {
     pub(crate) fn hold(&mut self, bytes: usize) -> Result<(), DecodeError> {
         self.meter.hold(bytes);
         self.check_memory()
+    }
+
+    /// Call it before a part of the body is read that may be copied as a whole, as one line or string. Parts are read one after the other,
+    /// so only the longest counts.
+    #[inline]
+    pub(crate) fn hold_copies_of(&mut self, part_bytes: usize) -> Result<(), DecodeError> {
+        let longer_by = part_bytes.saturating_sub(self.meter.longest_part_bytes);
+        self.meter.longest_part_bytes += longer_by;
+        self.hold(PART_COPIES * longer_by)
     }
 }

@@ -39,6 +39,7 @@ pub fn decode(lines: &[u8], first_line: usize, columns: &mut SampleColumns) -> R
             columns.refuse_malformed(1, || reason(&format!("a string is longer than {STRING_BYTES_MAX} bytes")))?;
             continue;
         }
+        columns.hold_copies_of(line.len())?;
         let staged = stage(line, columns).or_else(|error| match quote_non_finite(&replace_go_escapes(line)) {
             quoted if quoted == line => Err((error, sample_count(line))),
             quoted => stage(&quoted, columns).map_err(|error| (error, sample_count(&quoted))),

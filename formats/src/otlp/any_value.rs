@@ -36,7 +36,7 @@ const VALUE: u32 = tag(2, LENGTH);
 
 /// Limit on the nesting of lists and maps.
 const DEPTH_MAX: usize = 32;
-/// A larger list or map is not converted; this is far above the limit on label values.
+/// Longer lists, maps and bytes are not converted; this is far above the limit on label values.
 const STRUCTURE_BYTES_MAX: usize = 256 << 10;
 
 /// A value that is not yet decoded.
@@ -115,7 +115,7 @@ fn read(mut any: Cursor) -> Result<Value, DecodeError> {
             DOUBLE => value = Value::Double(f64::from_bits(any.fixed64()?)),
             LIST => value = Value::List(structure(&mut any)?),
             MAP => value = Value::Map(structure(&mut any)?),
-            BYTES => value = Value::Bytes(any.bytes()?),
+            BYTES => value = Value::Bytes(structure(&mut any)?.rest()),
             other => any.skip(other)?,
         }
     }
@@ -125,7 +125,7 @@ fn read(mut any: Cursor) -> Result<Value, DecodeError> {
 fn structure<'a>(any: &mut Cursor<'a>) -> Result<Cursor<'a>, DecodeError> {
     let content = any.message()?;
     if any.at() - content.at() > STRUCTURE_BYTES_MAX {
-        return Err(DecodeError::protobuf(content.at(), "list or map of an attribute is too long"));
+        return Err(DecodeError::protobuf(content.at(), "the list, map or bytes of an attribute are too long"));
     }
     Ok(content)
 }

@@ -20,6 +20,7 @@ use storage::varint;
 
 use crate::columns::{Meter, SampleColumns};
 use crate::decode_error::{DecodeError, excerpt};
+use crate::json_strings::may_have_long_token;
 use crate::line_blocks::without_byte_order_mark;
 #[cfg(test)]
 pub use crate::otlp::schema::KEY_VALUE;
@@ -43,6 +44,9 @@ pub fn to_protobuf(body: &[u8]) -> Result<Vec<u8>, DecodeError> {
 /// The same, counted against the budget of the empty `columns` that it will be decoded into.
 pub fn to_protobuf_for(body: &[u8], columns: &mut SampleColumns) -> Result<Vec<u8>, DecodeError> {
     let body = without_byte_order_mark(body);
+    if may_have_long_token(body) {
+        columns.hold_copies_of(body.len())?;
+    }
     let wire = to_protobuf_as(&METRICS_REQUEST, body, columns.meter.clone()).or_else(|error| {
         // Two copies, of which the second may be longer.
         let mut meter = columns.meter.clone();
@@ -153,6 +157,8 @@ impl<'de> Visitor<'de> for Content<'_> {
                 Some(field) => map.next_value_seed(FieldValue { field, out: &mut *self.out, in_list: false })?,
                 None => drop(map.next_value::<IgnoredAny>()?),
             }
+            // A key may be repeated.
+            self.out.meter.check_with_limit(self.out.bytes.len()).map_err(A::Error::custom)?;
         }
         Ok(())
     }

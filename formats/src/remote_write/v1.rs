@@ -126,7 +126,9 @@ fn decode_with(
         match request.tag()? {
             SERIES => parse_series(request.message()?, columns)?,
             METADATA => {
-                if let Some(metadata) = parse_metadata(request.message()?)? {
+                let message = request.message()?;
+                columns.hold_copies_of(message.rest().len())?;
+                if let Some(metadata) = parse_metadata(message)? {
                     columns.push_metadata(metadata);
                     columns.check_memory()?;
                 }
@@ -161,10 +163,14 @@ fn parse_series(mut series: Cursor, columns: &mut SampleColumns) -> Result<(), D
                 series.bytes()?;
                 scattered = true;
             }
-            EXEMPLAR => match parse_exemplar(series.message()?) {
-                Ok(Some(exemplar)) => columns.push_exemplar(&exemplar),
-                Ok(None) | Err(_) => columns.exemplars_refused += 1,
-            },
+            EXEMPLAR => {
+                let message = series.message()?;
+                columns.hold_copies_of(message.rest().len())?;
+                match parse_exemplar(message) {
+                    Ok(Some(exemplar)) => columns.push_exemplar(&exemplar),
+                    Ok(None) | Err(_) => columns.exemplars_refused += 1,
+                }
+            }
             HISTOGRAM => match histogram::parse(series.message()?)? {
                 Ok((timestamp_ms, histogram)) => columns.push_histogram(timestamp_ms, &histogram),
                 Err(reason) => refuse_histogram(whole, &reason, columns)?,
@@ -220,6 +226,7 @@ fn gather_labels(mut series: Cursor, columns: &mut SampleColumns) -> Result<(), 
         match series.tag()? {
             LABEL => {
                 let (name, value) = protobuf_label(series.message()?)?;
+                columns.hold_copies_of(name.len() + value.len())?;
                 columns.push_pair(name, value);
             }
             other => series.skip(other)?,

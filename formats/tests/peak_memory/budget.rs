@@ -11,9 +11,9 @@ use formats::remote_write::{v1, v2};
 use formats::{csv, influx, json_lines, native_json, otlp, text_import};
 use scraping::exposition::Format;
 
-use crate::MIB;
 use crate::allocator::peak_of;
-use crate::grow::field;
+use crate::grow::{self, field};
+use crate::{MIB, seeds};
 
 /// Each takes 32 bytes at least.
 const SERIES: usize = 300_000;
@@ -58,6 +58,63 @@ fn a_long_word_of_influx_is_not_copied() {
         let mut columns = SampleColumns::new();
         assert!(peak_of(|| drop(influx::decode(body.as_bytes(), options, &mut columns))) < 2 * MIB, "{line}");
     }
+}
+
+/// A body of which one word, number or field is most is stored or refused without a copy of that part that the budget has not allowed.
+#[test]
+fn no_decoder_copies_one_long_part_unasked() {
+    const PART_BYTES: usize = 3 * MIB;
+    type Decode<'a> = &'a dyn Fn(&[u8], &mut SampleColumns) -> Result<(), DecodeError>;
+    let rows = RowFormat::parse("1:label:l,2:metric:m,3:time:rfc3339").expect("a format");
+    let options = influx::Options { precision: influx::Precision::BySize, database: "", separator: "_", now_ms: 0 };
+    let settings = OtlpSettings { promote_scope_metadata: true, ..OtlpSettings::default() };
+    let otlp: Decode =
+        &|body, columns| otlp::translate::decode(body, &settings, Duration::ZERO, 0..=i64::MAX, &Default::default(), columns);
+    let attribute = |value: &str| format!(r#"{{"attributes":[{{"key":"k","value":{{{value}}}}}],"timeUnixNano":"1","asInt":1}}"#);
+    let points = [r#""bytesValue":"aGVs""#, r#""stringValue":"a""#].map(attribute).join(",");
+    let otlp_json = format!(
+        r#"{{"resourceMetrics":[{{"scopeMetrics":[{{"scope":{{"name":"s"}},"metrics":[{{"name":"m","unit":"u","gauge":{{"dataPoints":[{points}]}}}}]}}]}}]}}"#
+    );
+    let protobuf = |name| seeds(name).into_iter().flat_map(|seed| [seed[1..].to_vec(), seed]);
+    let one = |seed: &str| vec![seed.as_bytes().to_vec()];
+    let decoders: [(&str, Vec<Vec<u8>>, Decode); _] = [
+        ("CSV", one("\"a\",1,2026-01-01T00:00:00Z\nb,1,2\n"), &|body, columns| csv::decode::decode(body, 1, &rows, 0, columns)),
+        ("text", one("# HELP m h\n# TYPE m gauge\nm{a=\"b\",\"c\"=\"d\"} 1 1\n"), &|body, columns| {
+            text_import::decode(Format::Text, body, 0, columns)
+        }),
+        ("OpenMetrics", one("# UNIT m u\nm{a=\"b\"} 1 1 # {e=\"f\"} 1 1\n# EOF\n"), &|body, columns| {
+            text_import::decode(Format::OpenMetrics, body, 0, columns)
+        }),
+        ("JSON", one(r#"[{"name":"m","labels":{"a":"b"},"timestamp":1,"value":1}]"#), &|body, columns| {
+            native_json::decode(body, 0, columns)
+        }),
+        ("JSON lines", one(r#"{"metric":{"__name__":"m","a":"b"},"values":[1,"histogram:0a"],"timestamps":[1,2]}"#), &|body, columns| {
+            json_lines::decode::decode(body, 1, columns)
+        }),
+        ("Influx", one("m,a=b v=1,s=\"t\" 1\n"), &|body, columns| influx::decode(body, options, columns)),
+        ("OTLP JSON", one(&otlp_json), &|body, columns| otlp::json::to_protobuf_for(body, columns).map(drop)),
+        ("protobuf of OTLP", protobuf("otlp_protobuf").chain(otlp::json::to_protobuf(otlp_json.as_bytes())).collect(), otlp),
+        ("protobuf of remote write 1", protobuf("remote_write_v1").collect(), &v1::decode),
+        ("protobuf of remote write 2", protobuf("remote_write_v2").collect(), &v2::decode),
+    ];
+    let parts: [(&[u8], &[u8]); _] = [(b"", b"x"), (br"\n", b"x"), (br"\n", b"0"), (b"", b"0"), (b"", b"\xff"), (b"", br#","asInt":-1"#)];
+    let mut copied = Vec::new();
+    for (start, unit) in parts {
+        let part = [start, &unit.repeat(PART_BYTES / unit.len())].concat();
+        for (name, seeds, decode) in &decoders {
+            let grown = seeds.iter().flat_map(|seed| match name.starts_with("protobuf") {
+                true => Box::new(grow::fields_with(seed, &part)) as Box<dyn Iterator<Item = _>>,
+                false => Box::new(grow::words_with(seed, &part)),
+            });
+            for (how, body) in grown {
+                let mut columns = SampleColumns::new();
+                columns.count_against(Arc::new(OneMebibyte));
+                let peak = peak_of(|| decode(&body, &mut columns));
+                copied.extend((peak >= PART_BYTES).then(|| format!("{name}, {} {how}: {} KiB", part[..4].escape_ascii(), peak >> 10)));
+            }
+        }
+    }
+    assert!(copied.is_empty(), "{}", copied.join("\n"));
 }
 
 #[test]

@@ -76,7 +76,7 @@ fn collect_paths(records: &[Record], path: &Path, all: &mut BTreeSet<Path>, text
 }
 
 /// `long` and `repeated` are what is left of the two paths. Names of labels that mean something stay as they are.
-fn write(records: &[Record], long: Option<&[u32]>, repeated: Option<&[u32]>, has_repeated: &mut bool) -> Vec<u8> {
+fn write(records: &[Record], (long, text): (Option<&[u32]>, &[u8]), repeated: Option<&[u32]>, has_repeated: &mut bool) -> Vec<u8> {
     let (mut out, mut run) = (Vec::new(), Vec::new());
     for record in records {
         let [long, repeated] = [long, repeated].map(|path| path?.strip_prefix(&[record.tag]));
@@ -85,10 +85,10 @@ fn write(records: &[Record], long: Option<&[u32]>, repeated: Option<&[u32]>, has
         out.extend(match &record.content {
             Content::Number(bytes) => bytes.clone(),
             Content::Bytes(bytes) if long == Some(&[]) && !bytes.starts_with(b"__") && !bytes.starts_with(b"service.") => {
-                delimited(&[bytes.as_slice(), &[b'a'; TEXT_BYTES]].concat())
+                delimited(&[bytes, text].concat())
             }
             Content::Bytes(bytes) => delimited(bytes),
-            Content::Message(inner) => delimited(&write(inner, long, repeated, has_repeated)),
+            Content::Message(inner) => delimited(&write(inner, (long, text), repeated, has_repeated)),
         });
         if repeated == Some(&[]) {
             run.extend_from_slice(&out[start..]);
@@ -107,7 +107,25 @@ pub fn messages(seed: &[u8]) -> impl Iterator<Item = (String, Vec<u8>)> + use<> 
     collect_paths(&records, &Path::new(), &mut all, &mut texts);
     let pairs: Vec<(Path, Path)> = texts.iter().flat_map(|long| all.iter().map(move |repeated| (long.clone(), repeated.clone()))).collect();
     pairs.into_iter().map(move |(long, repeated)| {
-        (format!("tags {long:?} long, {repeated:?} repeated"), write(&records, Some(&long), Some(&repeated), &mut false))
+        (
+            format!("tags {long:?} long, {repeated:?} repeated"),
+            write(&records, (Some(&long), &[b'a'; TEXT_BYTES]), Some(&repeated), &mut false),
+        )
+    })
+}
+
+/// Each field of bytes in turn, with `text` appended.
+pub fn fields_with<'a>(seed: &[u8], text: &'a [u8]) -> impl Iterator<Item = (String, Vec<u8>)> + use<'a> {
+    let (records, mut texts) = (records(seed).unwrap_or_default(), BTreeSet::new());
+    collect_paths(&records, &Path::new(), &mut BTreeSet::new(), &mut texts);
+    texts.into_iter().map(move |long| (format!("tags {long:?}"), write(&records, (Some(&long), text), None, &mut false)))
+}
+
+/// Each word or number in turn, with `text` appended.
+pub fn words_with<'a>(seed: &'a [u8], text: &'a [u8]) -> impl Iterator<Item = (String, Vec<u8>)> + use<'a> {
+    let ends = (1..seed.len()).filter(|at| seed[at - 1].is_ascii_alphanumeric() && !seed[*at].is_ascii_alphanumeric());
+    ends.map(move |end| {
+        (format!("after {}", seed[end.saturating_sub(20)..end].escape_ascii()), [&seed[..end], text, &seed[end..]].concat())
     })
 }
 

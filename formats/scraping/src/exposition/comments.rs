@@ -7,7 +7,6 @@ use std::borrow::Cow;
 use storage::exemplar::{HELP_BYTES_MAX, UNIT_BYTES_MAX};
 use storage::{Metadata, MetricType};
 
-use super::problem::ENTRY_BYTES_MAX;
 use super::series_text::{quoted_end, unescaped};
 
 /// Which of the three a comment is.
@@ -41,7 +40,7 @@ pub fn hides_samples(body: &[u8]) -> bool {
     if !line.starts_with(b"#") || line.contains(&b'\n') {
         return false;
     }
-    let after_type = || memchr::memmem::find(line, b"# TYPE ").map(|at| lossy_start(&line[at + "# TYPE ".len()..], ENTRY_BYTES_MAX));
+    let after_type = || memchr::memmem::find(line, b"# TYPE ").map(|at| lossy_start(&line[at + "# TYPE ".len()..], READ_BYTES_MAX));
     (!body.ends_with(b"\n") && has_value(line))
         || after_type().is_some_and(|text| name(&text).is_some_and(|(_, rest)| has_value(rest.as_bytes())))
 }
@@ -56,6 +55,9 @@ fn has_value(text: &[u8]) -> bool {
     let mut words = text.split(|byte| matches!(byte, b' ' | b'\t')).skip(1);
     words.any(|word| word == b"NaN" || matches!(word.first(), Some(b'0'..=b'9' | b'+' | b'-' | b'.')))
 }
+
+/// So much of a comment is read. It holds the longest name that a series can have, and the part of a text that is stored.
+const READ_BYTES_MAX: usize = 128 << 10;
 
 /// The first `bytes_max` bytes as text. Each invalid one becomes three.
 fn lossy_start(bytes: &[u8], bytes_max: usize) -> Cow<'_, str> {
@@ -77,7 +79,7 @@ pub fn metric_type(rest: &[u8]) -> MetricType {
 
 /// The name of the family that a comment is about; empty if there is none.
 pub fn family(rest: &[u8]) -> String {
-    let rest = lossy_start(rest, ENTRY_BYTES_MAX);
+    let rest = lossy_start(rest, READ_BYTES_MAX);
     name(rest.trim_start_matches(BLANKS)).map(|(name, _)| name).unwrap_or_default()
 }
 
@@ -87,7 +89,7 @@ pub fn families<'a>(lines: impl Iterator<Item = &'a [u8]>, is_openmetrics: bool,
     let mut bytes = 0;
     for line in lines {
         let Some((keyword, rest)) = keyword(line) else { continue };
-        let rest = String::from_utf8_lossy(rest);
+        let rest = lossy_start(rest, READ_BYTES_MAX);
         let Some((family, text)) = name(rest.trim_start_matches(BLANKS)) else { continue };
         bytes += family.len() + text.len().min(HELP_BYTES_MAX);
         if bytes > bytes_max {
