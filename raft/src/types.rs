@@ -80,7 +80,7 @@ pub struct WriteConditions {
     /// [`crate::WriteError::Delayed`] while its seals are behind. Neither is checked if the first node asked does not answer.
     pub without_lookups: bool,
     /// Fail with [`crate::WriteError::SeriesFull`] if the batch has a new series, and the shard has used its part of so many bytes for each
-    /// node's series. The sender's own replica cannot tell, because it lags.
+    /// node's series, or the leader has reached its own limit. The sender's own replica cannot tell, because it lags.
     pub series_bytes_max: Option<usize>,
     /// Fail so also without a new series: samples in old days make the index grow too.
     pub is_backfill: bool,

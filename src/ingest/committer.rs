@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::join_all;
-use raft::{Node, WriteConditions, WriteError, Written};
+use raft::{EntryAt, Node, WriteConditions, WriteError, Written};
 use storage::PartOutcome;
 use storage::batch::ConflictPolicy;
 use storage::labels::ShardId;
@@ -15,11 +15,16 @@ use storage::labels::ShardId;
 use crate::fairness::Client;
 use crate::ingest::budget::WriteMemory;
 use crate::ingest::dry_run::{DryRuns, Part, first_part_elsewhere};
-use crate::ingest::router::{Room, Routed, Router};
+use crate::ingest::parsers::Parsers;
+use crate::ingest::raw_body::Parser;
+use crate::ingest::router::{Admission, FullShards, Routed, Router};
 use crate::ingest::series_limit::SeriesLimits;
+use crate::ingest::series_reserve::FREE_PART;
 use crate::ingest::shard_encoder::{ShardBatch, by_shard};
 use crate::ingest::shard_queue::{ShardQueue, Turn};
-use crate::ingest::write_report::{ShardEntry, WriteFailure, WriteReport, is_accounted, merge, unaccounted, unavailable};
+use crate::ingest::write_report::{
+    ShardEntry, WriteFailure, WriteReport, is_accounted, lookup_unanswered, merge, unaccounted, unavailable,
+};
 use crate::self_metrics::SelfMetrics;
 use crate::system::blocking::spawn_blocking;
 use crate::system::mutex::Mutex;
@@ -34,13 +39,70 @@ const LEADERS_RATE_TIME: Duration = Duration::from_secs(1);
 const LOOKUP_TOO_SLOW: &str =
     "one sample takes too long to compare with stored ones; delete the very large samples of its series near its time";
 const SEALS_BEHIND: &str = "this client's samples arrive faster than they are sealed to disk; send fewer, or try again";
-const SERIES_FULL: &str =
-    "new series have reached ingest.series_bytes_max or series_max during this write; try again to store the known series";
+const SERIES_FULL: &str = "new series have reached a limit during this write (ingest.series_max, ingest.new_series_max, \
+    ingest.series_bytes_max, memory_limit); try again to store the known series";
+
+/// A shard without room for new series is sent its part again, as if so much of the reserve were used: first with the new series that have
+/// an allowance, then with none.
+const RESERVE_USED_AT_RETRIES: [f64; 2] = [FREE_PART, 1.0];
+
+/// What a shard has stored of its part.
+#[derive(Default)]
+struct Stored {
+    outcome: PartOutcome,
+    histograms: u64,
+    /// The log entry of the last batch.
+    entry: Option<EntryAt>,
+}
+
+impl Stored {
+    fn add(&mut self, written: Written, histograms: u64) {
+        merge(&mut self.outcome, written.outcome);
+        (self.histograms, self.entry) = (self.histograms + histograms, Some(written.entry));
+    }
+}
+
+enum ShardFailure {
+    /// See [`WriteError::SeriesFull`].
+    LeaderFull,
+    /// Another node's replica has reached one of the limits on series since the lookup.
+    ReplicaFull,
+    Other(WriteFailure),
+}
+
+impl From<WriteFailure> for ShardFailure {
+    fn from(failure: WriteFailure) -> ShardFailure {
+        ShardFailure::Other(failure)
+    }
+}
+
+impl From<ShardFailure> for WriteFailure {
+    fn from(failure: ShardFailure) -> WriteFailure {
+        match failure {
+            ShardFailure::LeaderFull | ShardFailure::ReplicaFull => WriteFailure::Unavailable(SERIES_FULL.to_owned()),
+            ShardFailure::Other(failure) => failure,
+        }
+    }
+}
+
+type ShardResult = (ShardId, Result<Stored, ShardFailure>);
+
+/// Takes the results of the shards that had no room out of `results`.
+fn take_full_shards(results: &mut Vec<ShardResult>, reserve_used: f64) -> Option<FullShards> {
+    let refuses_backfill = results.iter().any(|(_, result)| matches!(result, Err(ShardFailure::LeaderFull)));
+    let full = results.extract_if(.., |(_, result)| matches!(result, Err(ShardFailure::LeaderFull | ShardFailure::ReplicaFull)));
+    let shards = Vec::from_iter(full.map(|(shard, _)| shard));
+    (!shards.is_empty()).then_some(FullShards { shards, reserve_used, refuses_backfill })
+}
 
 /// What all batches of one request have in common.
 pub struct Commit<'a> {
     pub client: &'a Client,
-    pub memory: &'a WriteMemory,
+    pub memory: &'a Arc<WriteMemory>,
+    /// What `memory` held before the batches were encoded.
+    pub routed_bytes: usize,
+    /// Where they were encoded.
+    pub parser: (&'a Parsers, Parser),
     pub conflicts: ConflictPolicy,
     /// Whether a second value for one timestamp counts as a lost sample.
     pub reports_conflicts: bool,
@@ -117,36 +179,45 @@ impl Committer {
 
     /// Whether there is memory for new series (`ingest.series_bytes_max`).
     pub fn has_series_memory(&self) -> bool {
-        self.limits.excess_bytes(&self.node).is_none()
+        self.limits.reserve_used(&self.node).is_none()
     }
 
     /// Waits for all shards, even if one fails. After a success, the router caches the request's metadata and new series.
-    pub async fn commit(&self, routed: &mut Routed, batches: Vec<ShardBatch>, commit: &Commit<'_>) -> Result<WriteReport, WriteFailure> {
+    pub async fn commit(
+        &self,
+        mut routed: Routed,
+        batches: Vec<ShardBatch>,
+        commit: &Commit<'_>,
+    ) -> Result<(WriteReport, Routed), WriteFailure> {
         let start = Instant::now();
-        let histograms = batches.iter().map(|batch| batch.histograms).sum();
-        let shards = by_shard(batches);
-        let outcomes = join_all(shards.into_iter().map(|part| self.commit_shard(routed, part, commit))).await;
+        let shards = by_shard(batches).into_iter().filter_map(|part| Some((part.first()?.shard, part)));
+        let mut results = self.commit_shards(&routed, shards, commit).await;
+        for reserve_used in RESERVE_USED_AT_RETRIES {
+            let Some(full) = take_full_shards(&mut results, reserve_used) else { break };
+            let parts;
+            (parts, routed) = Box::pin(self.encode_for_full_shards(routed, &full, commit)).await?;
+            results.extend(Box::pin(self.commit_shards(&routed, full.shards.into_iter().zip(parts), commit)).await);
+        }
         self.metrics.ingest.commit.observe_since(start);
-        let mut report = WriteReport { refusals: routed.refusals.clone(), histograms, ..WriteReport::default() };
+        let mut report = WriteReport { refusals: routed.refusals.clone(), ..WriteReport::default() };
         let mut failure: Option<WriteFailure> = None;
-        for outcome in outcomes {
-            match outcome {
-                Ok((mut outcome, entry)) => {
+        for (shard, result) in results {
+            match result {
+                Ok(Stored { mut outcome, histograms, entry }) => {
                     if !commit.reports_conflicts {
                         report.unreported_conflicts += outcome.conflicts;
                         outcome.duplicates += std::mem::take(&mut outcome.conflicts);
                         outcome.first_replacing = None;
                     }
-                    if let Some(ShardEntry { shard, .. }) = entry {
-                        routed.explain(shard, &outcome, &mut report.refusals);
-                    }
+                    routed.explain(shard, &outcome, &mut report.refusals);
                     merge(&mut report.outcome, outcome);
-                    report.entries.extend(entry);
+                    report.histograms += histograms;
+                    report.entries.extend(entry.map(|entry| ShardEntry { shard, entry }));
                 }
                 Err(error) => {
                     failure = Some(match failure {
-                        None => error,
-                        Some(first) => first.and(error),
+                        None => error.into(),
+                        Some(first) => first.and(error.into()),
                     })
                 }
             }
@@ -156,43 +227,77 @@ impl Committer {
         if let Some(failure) = failure {
             return Err(failure);
         }
-        self.router.remember(routed);
-        Ok(report)
+        self.router.remember(&mut routed);
+        Ok((report, routed))
     }
 
-    /// Commits a shard's batches in order, so that the later sample of a request wins. Returns the log entry of the last batch.
-    async fn commit_shard(
+    async fn commit_shards(
         &self,
         routed: &Routed,
-        batches: Vec<ShardBatch>,
+        shards: impl Iterator<Item = (ShardId, Vec<ShardBatch>)>,
         commit: &Commit<'_>,
-    ) -> Result<(PartOutcome, Option<ShardEntry>), WriteFailure> {
-        let (mut total, mut last) = (PartOutcome::default(), None);
-        for batch in batches {
-            let shard = batch.shard;
-            let Written { outcome, entry } = self.commit_batch(batch, routed, commit).await?;
-            if outcome.unknown_series == 0 {
-                merge(&mut total, outcome);
-                last = Some(ShardEntry { shard, entry });
-                continue;
-            }
-            let mut again = PartOutcome::default();
-            for batch in self.router.encode_again(routed, shard, commit.conflicts, commit.memory)? {
-                let Written { outcome, entry } = self.commit_batch(batch, routed, commit).await?;
-                if outcome.unknown_series > 0 {
-                    return Err(unaccounted(shard, &outcome));
-                }
-                merge(&mut again, outcome);
-                last = Some(ShardEntry { shard, entry });
-            }
-            // The shard's whole part was resent, so only this outcome counts.
-            return Ok((again, last));
+    ) -> Vec<ShardResult> {
+        let commits = Vec::from_iter(shards.map(|(shard, batches)| self.commit_shard(routed, shard, batches, commit)));
+        join_all(commits).await
+    }
+
+    /// Routes and encodes their parts again, within the client's share of memory and parsers.
+    async fn encode_for_full_shards(
+        &self,
+        mut routed: Routed,
+        full: &FullShards,
+        commit: &Commit<'_>,
+    ) -> Result<(Vec<Vec<ShardBatch>>, Routed), WriteFailure> {
+        let Commit { client, memory, routed_bytes, parser: (parsers, parser), conflicts, .. } = *commit;
+        memory.resize(routed_bytes)?;
+        let (router, shards) = (Arc::clone(&self.router), full.clone());
+        let route = move || {
+            router.route_for_full_shards(&mut routed, &shards);
+            routed
+        };
+        let mut routed = parsers.run(parser, client, route).await?;
+        if !self.router.look_up_elsewhere(&mut routed, Some(full)).await {
+            return Err(lookup_unanswered());
         }
-        Ok((total, last))
+        let (router, shards, memory) = (Arc::clone(&self.router), full.clone(), Arc::clone(memory));
+        let encode = move || Ok((router.encode_for_full_shards(&mut routed, &shards, conflicts, &memory)?, routed));
+        parsers.run(parser, client, encode).await?
+    }
+
+    /// Commits a shard's batches in order, so that the later sample of a request wins.
+    async fn commit_shard(&self, routed: &Routed, shard: ShardId, batches: Vec<ShardBatch>, commit: &Commit<'_>) -> ShardResult {
+        let (mut stored, mut batches, mut has_labels) = (Stored::default(), batches.into_iter(), false);
+        let committing = async {
+            while let Some(batch) = batches.next() {
+                let histograms = batch.histograms;
+                let written = match has_labels {
+                    false => self.commit_batch(batch, routed.admission(shard), routed.is_backfill, commit).await?,
+                    // No lookup has admitted the series that were removed. Only a new request makes one.
+                    true => self.commit_batch(batch, Admission::Partial, routed.is_backfill, commit).await.map_err(WriteFailure::from)?,
+                };
+                match written.outcome.unknown_series {
+                    0 => stored.add(written, histograms),
+                    _ if has_labels => return Err(unaccounted(shard, &written.outcome).into()),
+                    // The shard's whole part is resent, so only that outcome counts.
+                    _ => {
+                        let again = self.router.encode_again(routed, shard, commit.conflicts, commit.memory).map_err(WriteFailure::from)?;
+                        (stored, batches, has_labels) = (Stored::default(), again.into_iter(), true);
+                    }
+                }
+            }
+            Ok(stored)
+        };
+        (shard, committing.await)
     }
 
     /// Commits a batch, in parts if its lookups take long. Returns the log entry of the last part.
-    async fn commit_batch(&self, batch: ShardBatch, routed: &Routed, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
+    async fn commit_batch(
+        &self,
+        batch: ShardBatch,
+        admission: Admission,
+        is_backfill: bool,
+        commit: &Commit<'_>,
+    ) -> Result<Written, ShardFailure> {
         let (shard, is_large, mut payload) = (batch.shard, batch.is_large(), batch.payload.clone());
         let queue = Arc::clone(self.queues.lock().entry(shard).or_insert_with(|| Arc::new(ShardQueue::new(self.timeout))));
         let mut delay = Delay::of(&batch, &queue, commit.client);
@@ -203,8 +308,9 @@ impl Committer {
         let mut has_dry_run = self.node.replica_for_estimates(shard).is_some();
         // Replicas seal at different moments, so the local one does not know the leader's head, or what the leader must read from disk.
         let (mut asks_leader, mut is_slow_at_leader) = (!has_dry_run || !self.node.leads(shard), false);
-        let (room, is_backfill) = (routed.room(shard), routed.is_backfill);
-        let series_bytes_max = (room != Room::ForNone || is_backfill).then(|| self.limits.bytes_max_without_allowance());
+        // For series with an allowance, only the leader's own limit holds.
+        let has_allowances = admission == Admission::Rationed && !is_backfill;
+        let series_bytes_max = Some(if has_allowances { usize::MAX } else { self.limits.bytes_max_without_allowance() });
         let conditions = |without_lookups| WriteConditions { without_lookups, series_bytes_max, is_backfill };
         loop {
             let Part { payload: part, has_lookups, is_slow, is_too_slow, rest } = match has_dry_run {
@@ -214,12 +320,14 @@ impl Committer {
             if is_too_slow && commit.has_one_sender {
                 // A sender would drop the whole request after a 400. A scrape is not retried, and is recorded as lost.
                 let failure = if commit.client.is_remote() { WriteFailure::Unavailable } else { WriteFailure::Internal };
-                return Err(failure(LOOKUP_TOO_SLOW.to_owned()));
+                return Err(failure(LOOKUP_TOO_SLOW.to_owned()).into());
             }
             // New series count against their limit only once they are applied, so few may be under way.
             let weight = (batch.weight() + batch.label_bytes as u64).max(part.len() as u64 / BYTES_PER_WEIGHT_MAX);
             let turn = self.turn(shard, &queue, weight, is_large || is_slow || is_slow_at_leader, commit).await?;
-            self.check_series_limits(&batch, room, &turn).await?;
+            if admission == Admission::All && batch.has_many_labels() {
+                Box::pin(self.check_limits_elsewhere(shard, &turn)).await?;
+            }
             let answer = match std::mem::take(&mut asks_leader) {
                 true => Some(self.node.write_if(shard, part.clone(), conditions(true), turn.deadline).await),
                 false => None,
@@ -241,7 +349,7 @@ impl Committer {
             };
             self.metrics.ingest.batch_bytes.add(part.len() as u64);
             if written == Err(WriteError::SeriesFull) {
-                self.limits.set_full_elsewhere();
+                return Err(ShardFailure::LeaderFull);
             }
             let written = written.map_err(unavailable)?;
             queue.committed(turn);
@@ -249,47 +357,30 @@ impl Committer {
             match rest {
                 Some(rest) => payload = rest,
                 None if is_accounted(&outcome, batch.samples) => return Ok(Written { outcome, entry: written.entry }),
-                None => return Err(unaccounted(shard, &outcome)),
+                None => return Err(unaccounted(shard, &outcome).into()),
             }
         }
     }
 
-    /// Fails if the batch has new series, and another node that looks up this shard's series has reached a limit meanwhile. A retry then
-    /// stores the existing series, and names the rest. The leader checks only `ingest.series_bytes_max`.
-    async fn check_series_limits(&self, batch: &ShardBatch, room: Room, turn: &Turn<'_>) -> Result<(), WriteFailure> {
-        let is_full = match room {
-            _ if batch.label_bytes == 0 => false,
-            Room::ForAll | Room::Unknown if batch.has_many_labels() => Box::pin(self.wait_for_series_limits(batch.shard, turn)).await?,
-            Room::ForAll => self.has_become_full(batch.shard, true).await == Some(true),
-            _ => false,
-        };
-        if is_full { Err(WriteFailure::Unavailable(SERIES_FULL.to_owned())) } else { Ok(()) }
-    }
-
-    /// False if this node looks up the shard's series itself. `None` if no other answers in time.
-    async fn has_become_full(&self, shard: ShardId, is_small: bool) -> Option<bool> {
-        match self.node.replica_for_lookups(shard) {
-            Some(_) => Some(false),
-            None => Box::pin(self.router.is_full_elsewhere(shard, is_small)).await,
-        }
-    }
-
-    /// [`Self::has_become_full`] for a batch that must not pass unchecked: whoever sends many can also keep lookups from being answered.
-    async fn wait_for_series_limits(&self, shard: ShardId, turn: &Turn<'_>) -> Result<bool, WriteFailure> {
+    /// For a batch with many labels, on a node that does not look up the shard's series itself. Fails unless a replica has room for new
+    /// series: the leader checks only `ingest.series_bytes_max`, and whoever sends many can keep their lookups from being answered.
+    async fn check_limits_elsewhere(&self, shard: ShardId, turn: &Turn<'_>) -> Result<(), ShardFailure> {
         let asking = async {
-            loop {
-                match self.has_become_full(shard, false).await {
-                    Some(is_full) => return is_full,
+            while self.node.replica_for_lookups(shard).is_none() {
+                match self.router.has_room_elsewhere(shard).await {
+                    Some(true) => break,
+                    Some(false) => return Err(ShardFailure::ReplicaFull),
                     None => tokio::time::sleep(Duration::from_millis(100)).await,
                 }
             }
+            Ok(())
         };
         let unanswered =
             |_| WriteFailure::Unavailable(format!("no replica of shard {shard} has told in time if new series fit; try again"));
         tokio::select! {
             biased;
-            is_full = tokio::time::timeout_at(turn.deadline, asking) => is_full.map_err(unanswered),
-            error = self.node.quorum_lost(shard) => Err(unavailable(error)),
+            checked = tokio::time::timeout_at(turn.deadline, asking) => checked.map_err(unanswered)?,
+            error = self.node.quorum_lost(shard) => Err(unavailable(error).into()),
         }
     }
 

@@ -13,21 +13,22 @@ use formats::columns::SampleColumns;
 use futures::future::join_all;
 use raft::Node;
 use storage::batch::ConflictPolicy;
-use storage::labels::{SeriesHash, ShardId};
+use storage::labels::{SeriesHash, SeriesId, ShardId};
 
 use crate::clock;
 use crate::config::{BySelector, IngestSettings};
 use crate::ingest::bounds::Bounds;
 use crate::ingest::budget::{OverBudget, WriteMemory};
 use crate::ingest::origin::Origins;
-use crate::ingest::series_limit::{OVER_LIMIT, SeriesLimits};
+use crate::ingest::series_limit::{self, OVER_LIMIT, SeriesLimits};
 use crate::ingest::series_reserve::ReserveLevel;
 use crate::ingest::shard_encoder::ShardBatch;
 use crate::ingest::topology::Topology;
 use crate::ingest::write_report::WriteFailure;
 use crate::peers::Peers;
 use crate::self_metrics::SelfMetrics;
-pub use routed::{Room, Routed};
+use routed::WithLabels;
+pub use routed::{Admission, Routed};
 use sent_metadata::SentMetadata;
 use series_cache::{KeyHasher, SeriesCache};
 
@@ -46,9 +47,19 @@ pub struct Retention {
     pub by_selector: Vec<BySelector<Duration>>,
 }
 
+/// The shards that had no room for the new series of a write, and what they get instead.
+#[derive(Clone)]
+pub struct FullShards {
+    pub shards: Vec<ShardId>,
+    /// See [`series_limit::ration`].
+    pub reserve_used: f64,
+    /// Whether they take only what [`Bounds::while_full`] allows.
+    pub refuses_backfill: bool,
+}
+
 /// One per node. The writer calls [`Router::route`], [`Router::look_up_elsewhere`] and [`Router::encode`]: three calls, because the second
 /// waits for other nodes, and the others may need a blocking thread. Depending on the shards' answers, the commit calls
-/// [`Router::encode_again`] and [`Router::remember`].
+/// [`Router::encode_again`], the same three steps for [`FullShards`], and [`Router::remember`].
 pub struct Router {
     node: Arc<Node>,
     peers: Peers,
@@ -105,13 +116,8 @@ impl Router {
         dedup.inspect(|dedup| routed.find_ha_replicas(dedup.interval));
         // A request that was decoded again may need more.
         memory.resize(needed(routed.columns()))?;
-        routed.reserve = (routed.cache_misses() > 0).then(|| self.limits.reserve(&self.node, topology.shards, origins));
-        routed.resolve(&self.cache, memory, |shard, hashes, ids| {
-            let Some(replica) = self.node.replica_for_lookups(shard) else { return false };
-            self.limits.look_up(&self.node, &replica, topology.shards, hashes, ids);
-            self.limits.limit_if_full_elsewhere(ids);
-            true
-        })?;
+        routed.reserve = (routed.cache_misses() > 0).then(|| self.limits.reserve(topology.shards, origins));
+        routed.resolve(&self.cache, memory, |shard, hashes, ids| self.look_up_here(shard, hashes, ids))?;
         routed.leave_out_expired(&self.retention.by_selector, clock::earliest_now_ms());
         self.metrics.ingest.route.observe_since(start);
         let misses = routed.cache_misses() as u64;
@@ -123,42 +129,44 @@ impl Router {
         Ok(routed)
     }
 
+    fn look_up_here(&self, shard: ShardId, hashes: &[SeriesHash], ids: &mut Vec<SeriesId>) -> Option<ReserveLevel> {
+        let replica = self.node.replica_for_lookups(shard)?;
+        Some(self.limits.look_up(&self.node, &replica, self.node.shard_map().shard_count(), hashes, ids))
+    }
+
+    /// `None` if no replica answers in time.
+    async fn look_up_at_peer(&self, shard: ShardId, hashes: &[SeriesHash]) -> Option<(Vec<SeriesId>, ReserveLevel)> {
+        match tokio::time::timeout(LOOKUP_TIMEOUT, self.peers.lookup(shard, hashes)).await {
+            Ok(Ok((ids, answer))) => {
+                return Some((ids, ReserveLevel { used: answer.reserve_used, remaining_count: answer.remaining_count as usize }));
+            }
+            Ok(Err(error)) => tracing::debug!(shard, %error, "look up series at another node"),
+            Err(_) => tracing::debug!(shard, "no node answered a series lookup in time"),
+        }
+        None
+    }
+
     /// Looks up ids for all shards without a local replica, in parallel. Series of shards that do not respond are sent with labels.
     /// Returns whether all have responded.
-    pub async fn look_up_elsewhere(&self, routed: &mut Routed) -> bool {
+    pub async fn look_up_elsewhere(&self, routed: &mut Routed, full: Option<&FullShards>) -> bool {
         let parts = std::mem::take(&mut routed.open_lookups);
-        let answers = join_all(parts.iter().map(|part| tokio::time::timeout(LOOKUP_TIMEOUT, self.peers.lookup(part.shard, &part.hashes))));
-        let answers = answers.await;
-        let own_level = routed.reserve.as_ref().map(|reserve| reserve.level).unwrap_or_default();
+        let answers = join_all(parts.iter().map(|part| self.look_up_at_peer(part.shard, &part.hashes))).await;
         for (part, answer) in parts.into_iter().zip(answers) {
             match answer {
-                Ok(Ok((mut ids, answer))) => {
-                    if let Some(reserve) = &mut routed.reserve {
-                        let theirs = ReserveLevel { used: answer.reserve_used, remaining_count: answer.remaining_count as usize };
-                        reserve.level = if ids.contains(&OVER_LIMIT) { theirs } else { own_level };
-                    }
-                    self.limits.limit_if_full_elsewhere(&mut ids);
-                    routed.learn(&self.cache, &part, &ids);
-                    continue;
+                Some((mut ids, level)) => {
+                    let level = full.map_or(level, |full| series_limit::ration(&mut ids, level, full.reserve_used));
+                    routed.learn(&self.cache, &part, &ids, level);
                 }
-                Ok(Err(error)) => tracing::debug!(shard = part.shard, %error, "look up series at another node"),
-                Err(_) => tracing::debug!(shard = part.shard, "no node answered a series lookup in time"),
+                None => routed.open_lookups.push(part),
             }
-            routed.open_lookups.push(part);
         }
         routed.open_lookups.is_empty()
     }
 
-    /// Whether another node's replica of the shard refuses a batch of new series. `None` if none answers in time. The memory of a small
-    /// batch is left to the leader: replicas differ in that, so each retry could be refused.
-    pub async fn is_full_elsewhere(&self, shard: ShardId, is_small: bool) -> Option<bool> {
+    /// Whether another node's replica of the shard has room for a new series. `None` if none answers in time.
+    pub async fn has_room_elsewhere(&self, shard: ShardId) -> Option<bool> {
         const NEW_SERIES: [SeriesHash; 1] = [0];
-        let (ids, answer) = tokio::time::timeout(LOOKUP_TIMEOUT, self.peers.lookup(shard, &NEW_SERIES)).await.ok()?.ok()?;
-        let lacks_only_memory = answer.remaining_count > 0;
-        if lacks_only_memory && !is_small {
-            self.limits.set_full_elsewhere();
-        }
-        Some(ids == [OVER_LIMIT] && !(lacks_only_memory && is_small))
+        Some(self.look_up_at_peer(shard, &NEW_SERIES).await?.0 != [OVER_LIMIT])
     }
 
     /// Whether [`Self::encode`] may count series in the index, which can take long however small the request is.
@@ -191,8 +199,30 @@ impl Router {
         self.metrics.ingest.unknown_series_retries.add(1);
         storage::block_in_place(|| {
             self.cache.clear();
-            routed.encode_with_labels(shard, conflicts, memory)
+            routed.encode_shard(shard, WithLabels::All, conflicts, memory)
         })
+    }
+
+    /// Rations the new series of full shards. Like [`Self::route`], it may leave lookups for [`Self::look_up_elsewhere`].
+    pub fn route_for_full_shards(&self, routed: &mut Routed, full: &FullShards) {
+        routed.resolve_again(&self.cache, &full.shards, |shard, hashes, ids| {
+            let level = self.look_up_here(shard, hashes, ids)?;
+            Some(series_limit::ration(ids, level, full.reserve_used))
+        });
+    }
+
+    /// Returns the batches of each of the shards, with all of its part that is not rejected.
+    pub fn encode_for_full_shards(
+        &self,
+        routed: &mut Routed,
+        full: &FullShards,
+        conflicts: ConflictPolicy,
+        memory: &WriteMemory,
+    ) -> Result<Vec<Vec<ShardBatch>>, OverBudget> {
+        if full.refuses_backfill {
+            routed.refuse_backfill(&full.shards, Bounds::while_full(self.retention.longest, &self.settings));
+        }
+        full.shards.iter().map(|shard| routed.encode_shard(*shard, WithLabels::New, conflicts, memory)).collect()
     }
 
     /// Caches the metadata and the new series ids of a committed request.
@@ -200,7 +230,8 @@ impl Router {
         self.sent_metadata.remember(&routed.columns().metadata);
         if routed.cache_misses() <= REMEMBERED_MAX {
             routed.remember_new(&self.cache, |shard, hashes, ids| {
-                self.node.replica_for_lookups(shard).map(|replica| replica.lookup(hashes, ids)).is_some()
+                self.node.replica_for_lookups(shard)?.lookup(hashes, ids);
+                Some(ReserveLevel::default())
             });
         }
     }

@@ -24,9 +24,6 @@ pub const OVER_LIMIT: SeriesId = UNKNOWN_SERIES - 1;
 const RESERVE_DIVISOR: usize = 4;
 /// A sender's allowance is `ingest.series_bytes_max`, or its default if that is less, divided by this.
 const ALLOWANCE_DIVISOR: usize = 64;
-/// After a leader or another replica has refused a batch for its new series, this node counts as full for so long: its own
-/// replicas may take less. Senders retry much sooner, and then store their known series.
-const FULL_ELSEWHERE_TIME: Duration = Duration::from_secs(60);
 /// A series with a sample within this time is active. The time is widened to the UTC days that it touches.
 const ACTIVE_WINDOW_MS: i64 = 3_600_000;
 /// A selector's count that takes more CPU time is not repeated for each write.
@@ -66,61 +63,48 @@ impl SlowCounts {
 pub struct SeriesLimits {
     slow_counts: SlowCounts,
     allowances: Arc<Allowances>,
-    /// See [`FULL_ELSEWHERE_TIME`].
-    full_elsewhere_at: Mutex<Option<Instant>>,
     settings: SeriesLimitSettings,
 }
 
 impl SeriesLimits {
     pub fn new(settings: SeriesLimitSettings) -> SeriesLimits {
         let allowance = memory_limiter::capped(settings.series_bytes_max, 3) / ALLOWANCE_DIVISOR;
-        let (slow_counts, full_elsewhere_at) = Default::default();
-        SeriesLimits { slow_counts, allowances: Arc::new(Allowances::new(allowance)), full_elsewhere_at, settings }
+        SeriesLimits { slow_counts: SlowCounts::default(), allowances: Arc::new(Allowances::new(allowance)), settings }
     }
 
-    /// Where a shard's leader refuses new series that have no allowance. Writes in progress may exceed the limit a little.
+    fn reserve_bytes(&self) -> f64 {
+        (self.settings.series_bytes_max / RESERVE_DIVISOR).max(1) as f64
+    }
+
+    /// Where a shard's leader refuses new series that have no allowance.
     pub fn bytes_max_without_allowance(&self) -> usize {
-        let free_bytes = ((self.settings.series_bytes_max / RESERVE_DIVISOR) as f64 * FREE_PART) as usize;
-        self.settings.series_bytes_max.saturating_add(memory_limiter::capped(64 << 20, 256).max(free_bytes))
-    }
-
-    /// Records that a batch was refused because a leader or replica has no memory for its series.
-    pub fn set_full_elsewhere(&self) {
-        *self.full_elsewhere_at.lock() = Some(Instant::now());
-    }
-
-    /// Marks the new series in the result of a lookup as [`OVER_LIMIT`] if that was recently. Not for answers to other nodes, or it
-    /// would spread.
-    pub fn limit_if_full_elsewhere(&self, ids: &mut [SeriesId]) {
-        if ids.contains(&UNKNOWN_SERIES) && self.is_full_elsewhere() {
-            ids.iter_mut().filter(|id| **id == UNKNOWN_SERIES).for_each(|id| *id = OVER_LIMIT);
-        }
-    }
-
-    fn is_full_elsewhere(&self) -> bool {
-        self.full_elsewhere_at.lock().is_some_and(|at| at.elapsed() < FULL_ELSEWHERE_TIME)
+        self.settings.series_bytes_max.saturating_add((self.reserve_bytes() * FREE_PART) as usize)
     }
 
     /// Fills `ids` with the ids of a shard's series, in the order of `hashes`: [`UNKNOWN_SERIES`] for a new series, [`OVER_LIMIT`] for one
-    /// beyond the cluster-wide limits.
-    pub fn look_up(&self, node: &Node, replica: &Shard, shards: u32, hashes: &[SeriesHash], ids: &mut Vec<SeriesId>) {
+    /// beyond the cluster-wide limits. Returns what the reserve has left for the latter.
+    pub fn look_up(&self, node: &Node, replica: &Shard, shards: u32, hashes: &[SeriesHash], ids: &mut Vec<SeriesId>) -> ReserveLevel {
         replica.lookup(hashes, ids);
         if !ids.contains(&UNKNOWN_SERIES) {
-            return;
+            return ReserveLevel::default();
         }
-        let remaining = if self.excess_bytes(node).is_none() { self.remaining_count(replica, shards) } else { 0 };
-        if remaining >= ids.len() {
-            return;
+        let remaining_count = self.remaining_count(replica, shards);
+        if let Some(used) = self.reserve_used(node) {
+            mark_new_series(ids);
+            return ReserveLevel { used, remaining_count };
         }
-        // A series may occur in a request many times.
-        let mut entered = HashSet::new();
-        for (id, hash) in ids.iter_mut().zip(hashes).filter(|(id, _)| **id == UNKNOWN_SERIES) {
-            if entered.len() < remaining {
-                entered.insert(*hash);
-            } else if !entered.contains(hash) {
-                *id = OVER_LIMIT;
+        if remaining_count < ids.len() {
+            // A series may occur in a request many times.
+            let mut entered = HashSet::new();
+            for (id, hash) in ids.iter_mut().zip(hashes).filter(|(id, _)| **id == UNKNOWN_SERIES) {
+                if entered.len() < remaining_count {
+                    entered.insert(*hash);
+                } else if !entered.contains(hash) {
+                    *id = OVER_LIMIT;
+                }
             }
         }
+        ReserveLevel::default()
     }
 
     /// How many more series the cluster-wide limits on their number allow in a shard.
@@ -138,35 +122,24 @@ impl SeriesLimits {
         remaining
     }
 
-    /// By how much this node's series exceed `ingest.series_bytes_max`; `None` while they are within it. A node that
-    /// [`memory_limiter::is_exhausted`] has reached it, whatever they are estimated to take.
-    pub fn excess_bytes(&self, node: &Node) -> Option<usize> {
-        node.series_bytes().checked_sub(self.settings.series_bytes_max).or(memory_limiter::is_exhausted().then_some(0))
+    /// See [`ReserveLevel::used`]. `None` while this node's series are within `ingest.series_bytes_max`, and the process has memory.
+    pub fn reserve_used(&self, node: &Node) -> Option<f64> {
+        let used = node.series_bytes().checked_sub(self.settings.series_bytes_max).map(|excess| excess as f64 / self.reserve_bytes());
+        match (memory_limiter::is_above_hard_limit(), memory_limiter::is_exhausted()) {
+            (true, _) => Some(1.0),
+            (_, true) => Some(used.unwrap_or(0.0).max(FREE_PART)),
+            _ => used,
+        }
     }
 
     /// Whether samples may be older than [`crate::ingest::bounds::Bounds::while_full`] allows.
     pub fn takes_backfill(&self, node: &Node) -> bool {
-        node.series_bytes() < self.settings.series_bytes_max && !self.is_full_elsewhere()
+        node.series_bytes() < self.settings.series_bytes_max
     }
 
-    /// The reserve for a write, at this node's level.
-    pub fn reserve(&self, node: &Node, shards: u32, origins: &Arc<Origins>) -> Reserve {
-        Reserve { allowances: Arc::clone(&self.allowances), origins: Arc::clone(origins), level: self.reserve_level(node, shards), shards }
-    }
-
-    /// What is left of this node's reserve.
-    pub fn reserve_level(&self, node: &Node, shards: u32) -> ReserveLevel {
-        let excess = self.excess_bytes(node).or(self.is_full_elsewhere().then_some(0));
-        let of_series = excess.unwrap_or(0) as f64 / (self.settings.series_bytes_max / RESERVE_DIVISOR).max(1) as f64;
-        let used = match (memory_limiter::is_above_hard_limit(), memory_limiter::is_exhausted() || self.is_full_elsewhere()) {
-            (true, _) => 1.0,
-            (_, true) => of_series.max(FREE_PART),
-            _ => of_series,
-        };
-        // With memory left, it is a limit on the number of series that was reached.
-        let replicas = (0..shards).filter_map(|shard| excess.and_then(|_| node.replica(shard)));
-        let remaining_count = replicas.map(|replica| self.remaining_count(&replica, shards)).min().unwrap_or(0);
-        ReserveLevel { used, remaining_count }
+    /// The reserve for a write.
+    pub fn reserve(&self, shards: u32, origins: &Arc<Origins>) -> Reserve {
+        Reserve { allowances: Arc::clone(&self.allowances), origins: Arc::clone(origins), shards }
     }
 
     /// Whether there are limits by selector.
@@ -186,6 +159,18 @@ impl SeriesLimits {
             entered: HashSet::new(),
         }
     }
+}
+
+fn mark_new_series(ids: &mut [SeriesId]) {
+    ids.iter_mut().filter(|id| **id == UNKNOWN_SERIES).for_each(|id| *id = OVER_LIMIT);
+}
+
+/// Corrects the result of [`SeriesLimits::look_up`] for a shard whose leader has refused the write for lack of memory: the replica may lag,
+/// or count less than the leader. All new series then need the reserve, of which at least the part `used` counts as used.
+pub fn ration(ids: &mut [SeriesId], level: ReserveLevel, used: f64) -> ReserveLevel {
+    let remaining_count = if ids.contains(&OVER_LIMIT) { level.remaining_count } else { usize::MAX };
+    mark_new_series(ids);
+    ReserveLevel { used: level.used.max(used), remaining_count }
 }
 
 /// Where a shard's leader refuses all new series, whatever their sender has checked: beyond the reserve, and the writes in progress.
@@ -239,6 +224,16 @@ impl SelectorQuotas<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rationing_lifts_no_limit_on_the_number_of_series() {
+        let rationed = |mut ids: [SeriesId; 2]| {
+            let level = ration(&mut ids, ReserveLevel::default(), FREE_PART);
+            (ids, level.used, level.remaining_count)
+        };
+        assert_eq!(rationed([7, UNKNOWN_SERIES]), ([7, OVER_LIMIT], FREE_PART, usize::MAX));
+        assert_eq!(rationed([OVER_LIMIT, UNKNOWN_SERIES]), ([OVER_LIMIT; 2], FREE_PART, 0));
+    }
 
     #[test]
     fn only_a_slow_count_is_reused_and_one_write_repeats_it() {

@@ -16,7 +16,7 @@ const PERIOD: Duration = Duration::from_secs(3600);
 /// Further senders get nothing until the period ends. As many again are left for exempt series.
 const SENDERS_MAX: usize = 4096;
 /// Series that are exempt from the limits need no allowance until this part of the reserve is used. That much counts as used while the
-/// process is short of memory, or another node is full.
+/// process is short of memory, or once a shard's leader has refused the write.
 pub const FREE_PART: f64 = 1.0 / 16.0;
 /// Other series may take this part.
 const ORDINARY_PART: f64 = 2.0 / 3.0;
@@ -107,24 +107,30 @@ impl ReserveLevel {
     }
 }
 
-/// The reserve as one write finds it.
+/// The reserve, for one write.
 pub struct Reserve {
     pub allowances: Arc<Allowances>,
     pub origins: Arc<Origins>,
-    pub level: ReserveLevel,
     pub shards: u32,
 }
 
 impl Reserve {
     /// Whether a new series beyond the limits is accepted. `series` is its index in the write, `canonical` its labels, and `count` how many
     /// were accepted for its shard before. For `is_exempt`, see `SampleColumns::exempt_from_limits`.
-    pub fn admits(&self, series: usize, (hash, canonical): (SeriesHash, &[u8]), is_exempt: bool, count: usize) -> bool {
+    pub fn admits(
+        &self,
+        series: usize,
+        (hash, canonical): (SeriesHash, &[u8]),
+        is_exempt: bool,
+        level: ReserveLevel,
+        count: usize,
+    ) -> bool {
         let bytes = storage::new_series_bytes_max(canonical);
         let take = |sender| self.allowances.take((sender, is_exempt), (hash, self.shards), bytes, Instant::now());
         let has_allowance = || self.origins.sender_id(series).is_some_and(take);
-        let ReserveLevel { used, remaining_count } = self.level;
+        let ReserveLevel { used, remaining_count } = level;
         match is_exempt {
-            true => !self.level.is_rationed() || (used < 1.0 && has_allowance()),
+            true => !level.is_rationed() || (used < 1.0 && has_allowance()),
             false => used < ORDINARY_PART && count < remaining_count && has_allowance(),
         }
     }
@@ -179,8 +185,9 @@ mod tests {
         storage::labels::canonicalize(&mut vec![("__name__", "up")], &mut labels).expect("valid");
         let admitted = |origins: Origins, used, remaining_count, is_exempt| {
             let allowances = Arc::new(Allowances::new(2 * storage::new_series_bytes_max(&labels)));
-            let reserve = Reserve { allowances, origins: Arc::new(origins), level: ReserveLevel { used, remaining_count }, shards: 1 };
-            (0..50).filter(|series| reserve.admits(*series, (*series as SeriesHash, &labels), is_exempt, *series)).count()
+            let reserve = Reserve { allowances, origins: Arc::new(origins), shards: 1 };
+            let level = ReserveLevel { used, remaining_count };
+            (0..50).filter(|series| reserve.admits(*series, (*series as SeriesHash, &labels), is_exempt, level, *series)).count()
         };
         let parts = [0.0, 0.5, 0.7, 1.0];
         assert_eq!(parts.map(|used| admitted(Origins::of_rules(), used, 0, true)), [50, 2, 2, 0]);

@@ -123,6 +123,12 @@ pub fn unaccounted(shard: ShardId, outcome: &PartOutcome) -> WriteFailure {
     WriteFailure::Internal(format!("shard {shard} did not take all samples: {problem}"))
 }
 
+pub fn lookup_unanswered() -> WriteFailure {
+    let problem =
+        "ingest.series_bytes_max or another limit on series is reached, and no replica has told in time which series are new; try again";
+    WriteFailure::Unavailable(problem.to_owned())
+}
+
 pub fn unavailable(error: WriteError) -> WriteFailure {
     WriteFailure::Unavailable(error.to_string())
 }

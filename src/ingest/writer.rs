@@ -30,7 +30,7 @@ use crate::ingest::router::Router;
 use crate::ingest::series_limit::SeriesLimits;
 use crate::ingest::size_class::SizeClass;
 use crate::ingest::topology::Topology;
-use crate::ingest::write_report::{WriteFailure, WriteReport, unaccounted, unavailable};
+use crate::ingest::write_report::{WriteFailure, WriteReport, lookup_unanswered, unaccounted, unavailable};
 use crate::self_metrics::SelfMetrics;
 use crate::system::memory_limiter;
 use crate::system::mutex::Mutex;
@@ -230,14 +230,14 @@ impl Writer {
 
         // Finish routing: get the ids that only other nodes know, and encode the batches of each shard.
         // Only a lookup refuses new series, and other nodes are about as full as this one.
-        if !self.router.look_up_elsewhere(&mut routed).await && !had_series_memory && client.is_remote() {
-            let problem = "ingest.series_bytes_max is reached, and no replica has told in time which series are new; try again";
-            return Err(WriteFailure::Unavailable(problem.to_owned()));
+        if !self.router.look_up_elsewhere(&mut routed, None).await && !had_series_memory && client.is_remote() {
+            return Err(lookup_unanswered());
         }
         let conflicts = if routed.columns().must_not_replace { ConflictPolicy::Reject } else { rules.conflicts };
-        let (writer, parser) = (Arc::clone(self), parser.for_encoding(memory.bytes(), self.router.checks_selector_limits(&routed)));
+        let routed_bytes = memory.bytes();
+        let (writer, parser) = (Arc::clone(self), parser.for_encoding(routed_bytes, self.router.checks_selector_limits(&routed)));
         let encode = move || (writer.router.encode(&mut routed, conflicts, &memory), routed, memory);
-        let (batches, mut routed, memory) = self.parsers.run(parser, client, encode).await?;
+        let (batches, routed, memory) = self.parsers.run(parser, client, encode).await?;
 
         // Commit. A proposed batch stays in its shard's log when the client disconnects, so the write keeps its slot, memory and turn.
         let (batches, writer, origins) = (batches?, Arc::clone(self), Arc::clone(origins));
@@ -245,6 +245,8 @@ impl Writer {
             let commit = Commit {
                 client: origins.client(),
                 memory: &memory,
+                routed_bytes,
+                parser: (&writer.parsers, parser),
                 conflicts,
                 reports_conflicts: rules.reports_conflicts,
                 has_one_sender: origins.client().is_remote() || matches!(origins.all(), [only] if only.protocol == Protocol::Scrape),
@@ -254,13 +256,14 @@ impl Writer {
                 slot.step_aside();
                 std::future::pending().await
             };
-            let report = tokio::select! {
+            let (report, routed) = tokio::select! {
                 biased;
-                report = writer.committer.commit(&mut routed, batches, &commit) => report,
+                committed = writer.committer.commit(routed, batches, &commit) => committed?,
                 never = stepping_aside, if origins.client().is_remote() => never,
             };
             writer.keep(routed.into_columns());
-            report.inspect(|report| writer.refusals.record(origins.all(), &report.refusals))
+            writer.refusals.record(origins.all(), &report.refusals);
+            Ok(report)
         });
         committing.await
     }

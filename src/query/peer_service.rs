@@ -25,7 +25,7 @@ use tonic::{Request, Response, Status};
 use crate::config::QuerySettings;
 use crate::fairness::{FairSemaphore, Permit};
 use crate::ingest::dry_run::DryRuns;
-use crate::ingest::series_limit::{OVER_LIMIT, SeriesLimits};
+use crate::ingest::series_limit::SeriesLimits;
 use crate::large_calls::{LargeCalls, holding, large_answer};
 use crate::peers::{MESSAGE_BYTES_MAX, check_label_bytes};
 use crate::query::admission::QueryDeadline;
@@ -258,8 +258,7 @@ impl Query for PeerService {
                 request.hashes.as_chunks::<16>().0.iter().map(|bytes| SeriesHash::from_le_bytes(*bytes)).collect();
             let mut ids: Vec<SeriesId> = Vec::with_capacity(hashes.len());
             let shards = node.shard_map().shard_count();
-            limits.look_up(&node, &replica, shards, &hashes, &mut ids);
-            let level = if ids.contains(&OVER_LIMIT) { limits.reserve_level(&node, shards) } else { Default::default() };
+            let level = limits.look_up(&node, &replica, shards, &hashes, &mut ids);
             let ids = ids.iter().flat_map(|id| id.to_le_bytes()).collect::<Vec<u8>>().into();
             wire::LookupAnswer { ids, reserve_used: level.used, remaining_count: level.remaining_count as u64 }
         };

@@ -28,10 +28,10 @@ async fn firing_rule(client: &Client, error: Option<&str>) -> anyhow::Result<Val
 
 #[tokio::test]
 async fn an_alert_fires_although_its_series_are_refused_beyond_the_reserve() -> TestResult {
-    let cluster = Cluster::start_with(TERN, 1, &["--ingest-series-bytes-max", "2MiB"]).await?;
+    let cluster = Cluster::start_with(TERN, 1, &["--ingest-series-bytes-max", "512KiB"]).await?;
     let client = cluster.client(1);
     let lines = (0..500).map(|number| format!("first{{a=\"{number:010000}\"}} 1\n")).collect::<String>();
-    expect_status(&client.post("/api/v1/import/prometheus", &[], lines).await?, 204);
+    expect_status(&client.post("/api/v1/import/prometheus", &[], lines).await?, 400);
     let group = "{name: g, interval: 1s, rules: [{alert: Always, expr: vector(1)}]}";
     expect_status(&client.post("/config/v1/rules/n", &YAML, group).await?, 202);
     firing_rule(&client, Some("ingest.series_bytes_max")).await?;

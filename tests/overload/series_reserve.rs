@@ -86,33 +86,50 @@ async fn concurrent_writes_that_meet_the_limit_leave_the_reserve_to_others() -> 
     cluster.finish()
 }
 
-#[tokio::test]
-async fn a_node_whose_series_take_less_than_the_leaders_refuses_a_write_as_a_whole_only_once() -> TestResult {
-    let flags = ["--memory-limit", "1GiB", "--ingest-series-bytes-max", "24MiB", "--storage-retention", "1y"];
-    // Deduplication makes each series larger.
-    let mut cluster = Cluster::start_with(TERN, 3, &[&flags[..], &["--ingest-dedup-interval", "15s"]].concat()).await?;
+/// Three nodes, of which the first has `own` flags and the others `of_others`. The first leads no shard yet.
+async fn cluster_with_odd_node(own: &[&str], of_others: &[&str]) -> anyhow::Result<Cluster> {
+    let common = ["--memory-limit", "1GiB", "--storage-retention", "1y"];
+    let mut cluster = Cluster::start_with(TERN, 3, &[&common[..], of_others].concat()).await?;
     cluster.terminate(1).await?;
-    cluster.set_arguments(&flags);
+    cluster.set_arguments(&[&common[..], own].concat());
     cluster.start_node(1)?;
     cluster.wait_ready().await?;
+    Ok(cluster)
+}
+
+/// A write with known series and many new ones must store the former, and a backfill must be rejected for good.
+async fn expect_known_series_stored(cluster: &Cluster) -> TestResult {
+    assert_eq!(import(cluster, 2, series("known", 30, 1).replace("} 1", "} 2") + &series("new", 300, 16_000)).await?, 400);
+    scraping::expect_now(&cluster.client(2), "sum(known)", Some(60.0)).await?;
+    let backfill = series("known", 30, 1).replace('\n', &format!(" {}\n", now_ms() - 100 * 86_400_000));
+    assert_eq!(import(cluster, 2, backfill).await?, 400);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_node_whose_series_take_less_than_the_leaders_grants_allowances_when_they_are_full() -> TestResult {
+    let limit = ["--ingest-series-bytes-max", "24MiB"];
+    // Deduplication makes each series larger.
+    let cluster = cluster_with_odd_node(&limit, &[&limit[..], &["--ingest-dedup-interval", "15s"]].concat()).await?;
+    assert_eq!(import(&cluster, 2, series("known", 30, 1)).await?, 204);
     for number in 0..1000 {
-        let lines = || series(&format!("m{number}"), 1000, 1);
-        match import(&cluster, 2, lines()).await? {
-            503 => {
-                assert_eq!(import(&cluster, 3, series("few", 20, 10)).await?, 204);
-                assert_ne!(import(&cluster, 2, lines()).await?, 503);
-                // A restart forgets that the leaders are full.
-                cluster.terminate(1).await?;
-                cluster.start_node(1)?;
-                cluster.wait_ready().await?;
-                let backfill = series("m0", 1000, 1).replace('\n', &format!(" {}\n", now_ms() - 100 * 86_400_000));
-                assert_eq!([import(&cluster, 2, backfill.clone()).await?, import(&cluster, 2, backfill).await?], [503, 400]);
-                return cluster.finish();
-            }
-            status => assert_eq!(status, 204, "write {number}"),
+        let status = import(&cluster, 2, series(&format!("m{number}"), 1000, 1)).await?;
+        if status != 204 {
+            assert_eq!([status, import(&cluster, 3, series("few", 20, 10)).await?], [400, 204]);
+            expect_known_series_stored(&cluster).await?;
+            return cluster.finish();
         }
     }
-    anyhow::bail!("no leader has refused a write")
+    anyhow::bail!("no series was refused")
+}
+
+#[tokio::test]
+async fn a_node_with_a_higher_limit_than_the_leaders_stores_known_series_when_they_take_no_new_one() -> TestResult {
+    let cluster = cluster_with_odd_node(&["--ingest-series-bytes-max", "300MiB"], &["--ingest-series-bytes-max", "1MiB"]).await?;
+    assert_eq!(import(&cluster, 2, series("known", 30, 1)).await?, 204);
+    fill_until_refused(&cluster).await?;
+    expect_known_series_stored(&cluster).await?;
+    cluster.finish()
 }
 
 #[tokio::test]

@@ -244,15 +244,10 @@ async fn one_write_cannot_exceed_the_memory_for_series_by_much() -> TestResult {
     let client = cluster.client(1);
     let names = |series| (0..20).map(|name| format!("a{series}_{name}=\"1\",")).collect::<String>();
     let lines: String = (0..30_000).map(|series| format!("m{{{}}} 1\n", names(series))).collect();
-    for status in [503, 400] {
-        let refused = client.post("/api/v1/import/prometheus", &[], lines.clone()).await?;
-        assert!(
-            refused.status == status && refused.text().contains("ingest.series_bytes_max"),
-            "{} {:.500}",
-            refused.status,
-            refused.text()
-        );
-    }
+    let refused = client.post("/api/v1/import/prometheus", &[], lines).await?;
+    assert!(refused.status == 400 && refused.text().contains("ingest.series_bytes_max"), "{} {:.500}", refused.status, refused.text());
+    let stored = client.number("count(m)", crate::scraping::now()).await?.unwrap_or(0.0);
+    assert!(stored < 6000.0 && refused.text().contains(&format!("partial write: {stored} stored")), "{stored}: {:.500}", refused.text());
     cluster.finish()?;
     Ok(())
 }
@@ -315,7 +310,7 @@ fn kinds(mut bytes: &[u8]) -> Vec<u8> {
 async fn series_that_fill_the_memory_are_refused_and_known_ones_are_not() -> TestResult {
     let cluster = Cluster::start_with(TERN, 1, &["--ingest-series-bytes-max", "4MiB"]).await?;
     let client = cluster.client(1);
-    let lines = |name: &str| (0..500).map(|number| format!("{name}{{a=\"{number:010000}\"}} 1\n")).collect::<String>();
+    let lines = |name: &str| (0..300).map(|number| format!("{name}{{a=\"{number:010000}\"}} 1\n")).collect::<String>();
     let write = async |name: &str| client.post("/api/v1/import/prometheus", &[], lines(name)).await;
     expect_status(&write("first").await?, 204);
     let refused = write("second").await?;

@@ -43,8 +43,8 @@ pub struct UnappliedSeries(Mutex<HashMap<ShardId, Arc<Semaphore>>>);
 impl UnappliedSeries {
     /// Waits until a batch whose series may take `bytes` can be proposed. Keep the permit until it is applied.
     ///
-    /// Errors: [`Rejected::Refused`] if the limit is reached and one of the series is new, or it is a backfill; [`Rejected::SeriesFull`] for that of
-    /// `conditions`.
+    /// Errors: [`Rejected::SeriesFull`] if this node's limit or that of `conditions` is reached, and the batch has a new series or is a
+    /// backfill. It is [`Rejected::Refused`] if `conditions` name no limit: earlier versions know only that.
     pub async fn admit(
         &self,
         common: &Common,
@@ -61,8 +61,9 @@ impl UnappliedSeries {
         let refusal = match conditions.series_bytes_max {
             // Only this shard counts, because the sender may lack the others.
             Some(bytes_max) if replica.series_bytes() > bytes_max / replicas_max(common) => Rejected::SeriesFull,
-            _ if series_bytes(common) > limit => Rejected::Refused(SERIES_FULL.to_owned()),
-            _ => return Ok(permit),
+            _ if series_bytes(common) <= limit => return Ok(permit),
+            Some(_) => Rejected::SeriesFull,
+            None => Rejected::Refused(SERIES_FULL.to_owned()),
         };
         if conditions.is_backfill {
             return Err(refusal);

@@ -8,6 +8,7 @@
 
 mod exemplars;
 mod outcomes;
+mod resending;
 #[cfg(test)]
 mod tests;
 
@@ -27,12 +28,13 @@ use crate::ingest::budget::{OverBudget, WriteMemory};
 use crate::ingest::refusals::{RefusalCause, Refusals};
 use crate::ingest::router::series_cache::{KeyHasher, SeriesCache, SeriesLocation};
 use crate::ingest::series_limit::OVER_LIMIT;
-use crate::ingest::series_reserve::Reserve;
+use crate::ingest::series_reserve::{Reserve, ReserveLevel};
 use crate::ingest::shard_encoder::{ShardBatch, ShardEncoder};
 use crate::ingest::topology::Topology;
 use exemplars::Exemplars;
-pub use outcomes::Room;
+pub use outcomes::Admission;
 use outcomes::label_cause;
+pub(super) use resending::WithLabels;
 
 /// Series whose cache entries are prefetched together, so that hashing hides the memory latency.
 const FETCHED_AT_ONCE: usize = 64;
@@ -44,6 +46,10 @@ const EXPIRED: &str = "older than this series is kept (storage.retention_by_sele
 
 /// The entry in `locations` for a rejected series.
 const REFUSED: SeriesLocation = SeriesLocation { shard: u32::MAX, series: UNKNOWN_SERIES };
+
+/// Fills in the ids of a shard's series, as `SeriesLimits::look_up` does. `None` without a local replica.
+pub(super) trait LocalLookup: Fn(ShardId, &[SeriesHash], &mut Vec<SeriesId>) -> Option<ReserveLevel> {}
+impl<F: Fn(ShardId, &[SeriesHash], &mut Vec<SeriesId>) -> Option<ReserveLevel>> LocalLookup for F {}
 
 /// Canonical labels of the request's series that were not in the cache.
 #[derive(Default)]
@@ -64,7 +70,7 @@ pub struct Routed {
     locations: Vec<SeriesLocation>,
     resolved: Resolved,
     bounds: Bounds,
-    /// Series with a shorter retention, in series order, each with its oldest accepted timestamp.
+    /// Series with a shorter retention or in a full shard, in series order, each with its oldest accepted timestamp.
     kept_shorter: Vec<(u32, i64)>,
     /// For each series, the HA replica that sent it, or 0; empty without deduplication.
     ha_replicas: Vec<u32>,
@@ -76,8 +82,9 @@ pub struct Routed {
     pub(super) open_lookups: Vec<ShardLookup>,
     /// For new series beyond the limits.
     pub(super) reserve: Option<Reserve>,
-    /// What the answered lookups have found.
-    rooms: Vec<(ShardId, Room)>,
+    admissions: Vec<(ShardId, Admission)>,
+    /// Whether samples outside the bounds are already counted as rejected.
+    has_checked_bounds: bool,
     /// Whether it has samples that a full node would reject as too old.
     pub is_backfill: bool,
     pub refusals: Refusals,
@@ -115,7 +122,8 @@ impl Routed {
             topology,
             open_lookups,
             reserve: None,
-            rooms: Vec::new(),
+            admissions: Vec::new(),
+            has_checked_bounds: false,
             is_backfill: false,
             refusals,
         };
@@ -145,9 +153,9 @@ impl Routed {
     /// Rejects a whole series.
     fn refuse(&mut self, cause: RefusalCause, series: usize, reason: impl FnOnce() -> String) {
         self.locations[series] = REFUSED;
-        let samples = self.columns.samples(series);
-        let described = || describe(&self.columns, &self.body, series, samples.start, &reason());
-        self.refusals.add(cause, series, samples.len() as u64, described);
+        let (samples, bounds) = (self.columns.samples(series), self.bounds_of(series));
+        let count = self.columns.timestamps[samples.clone()].iter().filter(|t| !self.has_checked_bounds || bounds.contain(**t)).count();
+        self.refusals.add(cause, series, count as u64, || describe(&self.columns, &self.body, series, samples.start, &reason()));
     }
 
     /// Rejects the samples of a series whose timestamps are `is_wrong`, and returns whether there were any.
@@ -165,13 +173,8 @@ impl Routed {
         self.ha_interval_ms = u32::try_from(interval.as_millis()).unwrap_or(u32::MAX);
     }
 
-    /// Pass 2. `lookup` queries the local replica of a shard and returns whether there is one.
-    pub(super) fn resolve(
-        &mut self,
-        cache: &SeriesCache,
-        memory: &WriteMemory,
-        lookup: impl Fn(ShardId, &[SeriesHash], &mut Vec<SeriesId>) -> bool,
-    ) -> Result<(), OverBudget> {
+    /// Pass 2.
+    pub(super) fn resolve(&mut self, cache: &SeriesCache, memory: &WriteMemory, lookup: impl LocalLookup) -> Result<(), OverBudget> {
         self.canonicalize_unknown(memory)?;
         self.open_lookups = self.look_up(cache, lookup);
         Ok(())
@@ -240,15 +243,14 @@ impl Routed {
         Ok(())
     }
 
-    fn look_up(&mut self, cache: &SeriesCache, lookup: impl Fn(ShardId, &[SeriesHash], &mut Vec<SeriesId>) -> bool) -> Vec<ShardLookup> {
+    fn look_up(&mut self, cache: &SeriesCache, lookup: impl LocalLookup) -> Vec<ShardLookup> {
         let mut foreign = Vec::new();
         let mut ids = Vec::new();
         for part in self.unknown_by_shard() {
             ids.clear();
-            if lookup(part.shard, &part.hashes, &mut ids) {
-                self.learn(cache, &part, &ids);
-            } else {
-                foreign.push(part);
+            match lookup(part.shard, &part.hashes, &mut ids) {
+                Some(level) => self.learn(cache, &part, &ids, level),
+                None => foreign.push(part),
             }
         }
         foreign
@@ -256,7 +258,7 @@ impl Routed {
 
     /// Caches the ids of the series that this request created, if `lookup` already finds them, so that the next request need not sort
     /// their labels again.
-    pub(super) fn remember_new(&mut self, cache: &SeriesCache, lookup: impl Fn(ShardId, &[SeriesHash], &mut Vec<SeriesId>) -> bool) {
+    pub(super) fn remember_new(&mut self, cache: &SeriesCache, lookup: impl LocalLookup) {
         let is_new = |series: &u32| self.locations[*series as usize].series == UNKNOWN_SERIES;
         if self.resolved.series.iter().any(is_new) {
             self.look_up(cache, lookup);
@@ -266,8 +268,8 @@ impl Routed {
     fn unknown_by_shard(&self) -> Vec<ShardLookup> {
         let mut parts: Vec<ShardLookup> = Vec::new();
         for (at, &series) in self.resolved.series.iter().enumerate() {
-            let SeriesLocation { shard, .. } = self.locations[series as usize];
-            if shard == REFUSED.shard {
+            let SeriesLocation { shard, series: id } = self.locations[series as usize];
+            if shard == REFUSED.shard || id != UNKNOWN_SERIES {
                 continue;
             }
             let part = match parts.iter().position(|part| part.shard == shard) {
@@ -285,14 +287,14 @@ impl Routed {
     }
 
     /// Records the ids that a replica returned, in the order of `part.hashes`.
-    pub(super) fn learn(&mut self, cache: &SeriesCache, part: &ShardLookup, ids: &[SeriesId]) {
+    pub(super) fn learn(&mut self, cache: &SeriesCache, part: &ShardLookup, ids: &[SeriesId], level: ReserveLevel) {
         let (view, mut learnt, mut from_reserve) = (cache.view(), Vec::new(), HashSet::new());
-        self.rooms.push((part.shard, Room::of(ids, self.reserve.as_ref())));
+        self.admissions.push((part.shard, Admission::of(ids, level)));
         for (&at, &series_id) in part.at.iter().zip(ids) {
             let series = self.resolved.series[at] as usize;
             match series_id {
                 UNKNOWN_SERIES => {}
-                OVER_LIMIT if self.takes_reserve(at, &mut from_reserve) => {}
+                OVER_LIMIT if self.takes_reserve(at, level, &mut from_reserve) => {}
                 OVER_LIMIT => {
                     let limits = "ingest.series_max, ingest.new_series_max, ingest.series_bytes_max, memory_limit";
                     let reason = || format!("new, and the cluster takes no more series now ({limits})");
@@ -329,8 +331,9 @@ impl Routed {
         }
     }
 
-    /// Rejects samples outside the bounds. Runs after everything that rejects whole series, so that no sample is counted twice.
+    /// Rejects samples outside the bounds. Those of rejected series are not counted twice.
     pub(super) fn refuse_out_of_bounds(&mut self) {
+        self.has_checked_bounds = true;
         let Bounds { oldest_ms, newest_ms, too_old_reason } = self.bounds;
         // One branch-free pass over the column; the offending samples are located only in the rare request that has any.
         let in_bounds = self.columns.timestamps.iter().fold(true, |all, &t| all & (t >= oldest_ms) & (t <= newest_ms));
@@ -416,32 +419,6 @@ impl Routed {
             batches.extend(encoder.finish()?);
             Ok(batches)
         })
-    }
-
-    /// Encodes a shard's part again with the labels of every series, after the shard reported unknown ids.
-    pub(super) fn encode_with_labels(
-        &self,
-        shard: ShardId,
-        policy: ConflictPolicy,
-        memory: &WriteMemory,
-    ) -> Result<Vec<ShardBatch>, OverBudget> {
-        let mut encoder = ShardEncoder::new(shard, policy, memory);
-        let exemplars = Exemplars::new(self);
-        let mut pairs = Vec::new();
-        let mut canonical = Vec::new();
-        for (series, &location) in self.locations.iter().enumerate() {
-            if location.shard != shard || self.columns.labels(&self.body, series, &mut pairs).is_err() {
-                continue;
-            }
-            canonical.clear();
-            if labels::canonicalize(&mut pairs, &mut canonical).is_ok() {
-                self.append(&mut encoder, series, Some(&canonical), true, &exemplars);
-            }
-        }
-        // It may have been in a batch that was not sent.
-        let metadata = self.columns.metadata.iter().filter(|metadata| self.topology.shard_of_metric(&metadata.metric) == Some(shard));
-        metadata.for_each(|metadata| encoder.push_metadata(metadata));
-        encoder.finish()
     }
 
     /// Appends the samples and exemplars of a series, with its canonical `labels` if given, else with its id. Unless `check` is set, all

@@ -8,7 +8,7 @@ use storage::{PartOutcome, UNKNOWN_SERIES};
 use super::Routed;
 use crate::ingest::refusals::{RefusalCause, Refusals};
 use crate::ingest::series_limit::OVER_LIMIT;
-use crate::ingest::series_reserve::Reserve;
+use crate::ingest::series_reserve::{Reserve, ReserveLevel};
 
 const DOWNSAMPLED: &str = "they fall into hours of which their series have aggregates already: these stay as they are; to replace them, \
     delete the time range first";
@@ -20,42 +20,39 @@ pub(super) fn label_cause(problem: &formats::label_forms::LabelProblem) -> Refus
     }
 }
 
-/// The room that a shard had for the new series of a request, within the limits on series.
+/// Which of a shard's new series the limits on series have admitted.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Room {
-    ForAll,
-    /// Or only for those that are exempt from the limits.
-    ForSome,
-    /// Those that the request still has are within allowances of the [`Reserve`].
-    ForNone,
-    /// No replica has answered.
-    Unknown,
+pub enum Admission {
+    /// Also if no replica has answered the lookup.
+    All,
+    /// Those that still fit, and those that are exempt or have an allowance.
+    Partial,
+    /// Only those with an allowance from the [`Reserve`].
+    Rationed,
 }
 
-impl Room {
-    pub(super) fn of(ids: &[SeriesId], reserve: Option<&Reserve>) -> Room {
-        let takes_exempt = reserve.is_some_and(|reserve| !reserve.level.is_rationed());
-        match (ids.contains(&OVER_LIMIT), takes_exempt || ids.contains(&UNKNOWN_SERIES)) {
-            (false, _) => Room::ForAll,
-            (true, true) => Room::ForSome,
-            (true, false) => Room::ForNone,
+impl Admission {
+    pub(super) fn of(ids: &[SeriesId], level: ReserveLevel) -> Admission {
+        match ids.contains(&OVER_LIMIT) {
+            false => Admission::All,
+            true if level.is_rationed() && !ids.contains(&UNKNOWN_SERIES) => Admission::Rationed,
+            true => Admission::Partial,
         }
     }
 }
 
 impl Routed {
     /// Whether the reserve has room for a resolved series. A series may occur in a request many times; `taken` has those of its shard so far.
-    pub(super) fn takes_reserve(&self, at: usize, taken: &mut HashSet<SeriesHash>) -> bool {
+    pub(super) fn takes_reserve(&self, at: usize, level: ReserveLevel, taken: &mut HashSet<SeriesHash>) -> bool {
         let (series, hash) = (self.resolved.series[at] as usize, self.resolved.hashes[at]);
-        let admits =
-            |it: &Reserve| it.admits(series, (hash, self.resolved.labels(at)), self.columns.is_exempt_from_limits(series), taken.len());
+        let is_exempt = self.columns.is_exempt_from_limits(series);
+        let admits = |reserve: &Reserve| reserve.admits(series, (hash, self.resolved.labels(at)), is_exempt, level, taken.len());
         taken.contains(&hash) || (self.reserve.as_ref().is_some_and(admits) && taken.insert(hash))
     }
 
-    /// What the shard's lookup has found.
-    pub fn room(&self, shard: ShardId) -> Room {
-        let answered = self.rooms.iter().find(|(other, _)| *other == shard).map_or(Room::ForAll, |(_, room)| *room);
-        if self.open_lookups.iter().any(|part| part.shard == shard) { Room::Unknown } else { answered }
+    /// By the shard's last answered lookup.
+    pub fn admission(&self, shard: ShardId) -> Admission {
+        self.admissions.iter().rfind(|(other, _)| *other == shard).map_or(Admission::All, |(_, admission)| *admission)
     }
 
     /// Warns of duplicates that may be distinct points. They are indistinguishable from those of a retried request.
@@ -90,7 +87,7 @@ impl Routed {
             let series = self.columns.exemplars.iter().map(|(series, _)| *series as usize).find(is_first);
             refusals.add(RefusalCause::InvalidExemplar, series.unwrap_or(0), missing, || {
                 let name = series.map_or_else(|| "a series".to_owned(), |series| self.columns.describe_series(&self.body, series));
-                format!("an exemplar of {name} is left out: the series has a newer one, or has been removed")
+                format!("an exemplar of {name} is left out: the series has a newer one, or has been removed or rejected")
             });
         }
         if let Some(metric) = &outcome.metadata_over_limit {

@@ -32,7 +32,7 @@ fn route(lines: &[(&str, i64, f64)], cache: &SeriesCache, known: &[(SeriesHash, 
     let (columns, body) = request(lines);
     let lookup = |_: ShardId, hashes: &[SeriesHash], ids: &mut Vec<SeriesId>| {
         ids.extend(hashes.iter().map(|hash| known.iter().find(|(of, _)| of == hash).map_or(UNKNOWN_SERIES, |(_, id)| *id)));
-        true
+        Some(ReserveLevel::default())
     };
     let mut routed = Routed::new(columns, body, TOPOLOGY, BOUNDS, cache, &HASHER).expect("nothing is presumed");
     routed.resolve(cache, &WriteMemory::unlimited(), lookup).expect("no limit");
@@ -79,7 +79,7 @@ fn exemplars_go_with_their_series_and_metadata_to_the_shard_of_its_metric() {
     }
     let cache = SeriesCache::new(1024);
     let mut routed = Routed::new(columns, body, TOPOLOGY, BOUNDS, &cache, &HASHER).expect("nothing is presumed");
-    routed.resolve(&cache, &WriteMemory::unlimited(), |_, _, _| false).expect("no limit");
+    routed.resolve(&cache, &WriteMemory::unlimited(), |_, _, _| None).expect("no limit");
     let batches = routed.encode(ConflictPolicy::Reject, &WriteMemory::unlimited(), |metadata| metadata.metric != "told").expect("no limit");
     let mut exemplars = Vec::new();
     let mut metadata = Vec::new();
@@ -137,9 +137,29 @@ fn a_series_travels_with_labels_until_a_replica_knows_its_id() {
 
     again.remember_new(&cache, |_, hashes, ids| {
         ids.extend(hashes.iter().map(|_| 18));
-        true
+        Some(ReserveLevel::default())
     });
     assert_eq!(route(&lines, &cache, &[]).cache_misses(), 0, "the other one has been written meanwhile");
+}
+
+#[test]
+fn a_full_shards_part_is_encoded_again_and_no_sample_is_rejected_twice() {
+    let on_shard = |name: &String| labels::shard_of(hash_of(&[("__name__", name)]), TOPOLOGY.shards) == 0;
+    let (names, others): (Vec<_>, Vec<_>) = (0..30).map(|number| format!("m{number}")).partition(on_shard);
+    let lines = [&names[0], &names[1], &others[0]].map(|name| [500, 1_100, 1_900].map(|time| (name.as_str(), time, 1.0)));
+    let cache = SeriesCache::new(1024);
+    let mut routed = route(lines.as_flattened(), &cache, &[(hash_of(&[("__name__", &names[0])]), 17)]);
+    routed.is_backfill = true;
+    routed.resolve_again(&cache, &[0], |_, hashes, ids| {
+        ids.resize(hashes.len(), OVER_LIMIT);
+        Some(ReserveLevel { used: 1.0, remaining_count: 0 })
+    });
+    routed.refuse_backfill(&[0], Bounds { oldest_ms: 1_500, ..BOUNDS });
+    let batches = routed.encode_shard(0, WithLabels::New, ConflictPolicy::Reject, &WriteMemory::unlimited()).expect("no limit");
+    let (definitions, columns) = decoded(&batches);
+    assert_eq!((definitions, columns.targets, columns.timestamps), (0, vec![17], vec![1_900]));
+    let refused = |wanted| routed.refusals.groups().filter(|(_, cause, _)| *cause == wanted).map(|(.., group)| group.samples).sum::<u64>();
+    assert_eq!([RefusalCause::SeriesLimit, RefusalCause::TooOld].map(refused), [2, 4]);
 }
 
 #[test]
@@ -183,7 +203,7 @@ fn a_new_series_with_two_samples_keeps_both() {
         routed
             .resolve(&cache, &WriteMemory::unlimited(), |_, hashes, ids| {
                 ids.extend(hashes.iter().map(|_| 5));
-                true
+                Some(ReserveLevel::default())
             })
             .expect("no limit");
         let columns = decoded(&routed.encode(ConflictPolicy::Reject, &WriteMemory::unlimited(), |_| true).expect("no limit")).1;
@@ -202,9 +222,11 @@ fn a_shards_part_can_be_sent_again_with_labels() {
     let routed = route(&[("up{job=\"a\"}", 1_500, 1.0)], &cache, &[(hash, 9)]);
     let shard = labels::shard_of(hash, TOPOLOGY.shards);
     let (definitions, columns) =
-        decoded(&routed.encode_with_labels(shard, ConflictPolicy::Reject, &WriteMemory::unlimited()).expect("no limit"));
+        decoded(&routed.encode_shard(shard, WithLabels::All, ConflictPolicy::Reject, &WriteMemory::unlimited()).expect("no limit"));
     assert_eq!((definitions, columns.values), (1, vec![1.0]));
-    assert!(routed.encode_with_labels(shard + 1, ConflictPolicy::Reject, &WriteMemory::unlimited()).expect("no limit").is_empty());
+    assert!(
+        routed.encode_shard(shard + 1, WithLabels::All, ConflictPolicy::Reject, &WriteMemory::unlimited()).expect("no limit").is_empty()
+    );
 }
 
 #[test]
@@ -212,10 +234,10 @@ fn series_of_a_shard_without_a_replica_are_asked_for_elsewhere() {
     let cache = SeriesCache::new(1024);
     let (columns, body) = request(&[("up", 1_500, 1.0)]);
     let mut routed = Routed::new(columns, body, TOPOLOGY, BOUNDS, &cache, &HASHER).expect("nothing is presumed");
-    routed.resolve(&cache, &WriteMemory::unlimited(), |_, _, _| false).expect("no limit");
+    routed.resolve(&cache, &WriteMemory::unlimited(), |_, _, _| None).expect("no limit");
     let foreign = std::mem::take(&mut routed.open_lookups);
     assert_eq!(foreign.len(), 1);
-    routed.learn(&cache, &foreign[0], &[3]);
+    routed.learn(&cache, &foreign[0], &[3], ReserveLevel::default());
     assert_eq!(decoded(&routed.encode(ConflictPolicy::Reject, &WriteMemory::unlimited(), |_| true).expect("no limit")).1.targets, [3]);
 }
 
@@ -248,7 +270,7 @@ fn speed() {
             ids.set(ids.get() + 1);
             ids.get()
         }));
-        true
+        Some(ReserveLevel::default())
     };
     let mut requests = requests;
     for round in ["first", "second", "third"] {
@@ -289,7 +311,7 @@ fn references_of_scraped_series_outlive_a_compaction_but_not_a_cleared_cache() {
         routed
             .resolve(&cache, &WriteMemory::unlimited(), |_, hashes, ids| {
                 ids.extend(hashes.iter().map(|hash| first_id + u32::from(*hash != with_job)));
-                true
+                Some(ReserveLevel::default())
             })
             .expect("no limit");
         routed.locations.iter().map(|location| location.series).collect::<Vec<_>>()
