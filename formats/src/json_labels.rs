@@ -41,7 +41,7 @@ impl Visitor<'_> for TextVisitor<'_> {
             return Err(E::custom(format_args!("{} must not be empty", self.what)));
         }
         self.columns.push_text(text.as_bytes());
-        Ok(())
+        self.columns.check_memory().map_err(E::custom)
     }
 }
 

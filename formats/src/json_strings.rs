@@ -3,16 +3,29 @@
 /// No name, value or number comes near this.
 pub const STRING_BYTES_MAX: usize = 1 << 20;
 
-/// False if no string or number of `json` has more than [`STRING_BYTES_MAX`]. It reads few bytes of usual JSON.
-pub fn may_have_long_token(json: &[u8]) -> bool {
+/// An upper bound for the longest string or number of `json`; 0 only if none has more than [`STRING_BYTES_MAX`]. It reads few bytes of
+/// usual JSON.
+fn long_token_bytes(json: &[u8]) -> usize {
+    const STEP: usize = STRING_BYTES_MAX / 2;
     // A quotation mark without a backslash before it begins or ends a string, and usual JSON has one every few bytes.
-    let has_border = |part: &[u8; STRING_BYTES_MAX / 2]| part.windows(2).any(|pair| pair[0] != b'\\' && pair[1] == b'"');
-    !json.as_chunks().0.iter().all(has_border)
+    let has_border = |part: &[u8; STEP]| part.windows(2).any(|pair| pair[0] != b'\\' && pair[1] == b'"');
+    match json.as_chunks().0.split(has_border).map(<[_]>::len).max() {
+        Some(parts @ 1..) => (parts + 2) * STEP,
+        _ => 0,
+    }
+}
+
+/// The most of `json` that serde buffers at once, unless that is little: a string, a number, or a byte for each open bracket of a value that
+/// it skips.
+pub fn buffered_bytes_max(json: &[u8]) -> usize {
+    let brackets = json.iter().filter(|byte| matches!(byte, b'[' | b'{')).count();
+    // The brackets are not copied further, so they weigh less.
+    long_token_bytes(json).max(brackets / 2)
 }
 
 /// Whether JSON, or its valid beginning, has a string of more than [`STRING_BYTES_MAX`], apart from the bytes that are exempt.
 pub fn has_long_string(json: &[u8], is_exempt: impl Fn(&u8) -> bool) -> bool {
-    if !may_have_long_token(json) {
+    if long_token_bytes(json) == 0 {
         return false;
     }
     let (mut bytes, mut length) = (json.iter(), None);

@@ -21,7 +21,7 @@ use storage::histogram::NORMAL_NAN_BITS;
 use crate::columns::SampleColumns;
 use crate::decode_error::{DecodeError, excerpt};
 use crate::json_labels::{Absent, LabelsVisitor, TextVisitor};
-use crate::json_strings::{STRING_BYTES_MAX, has_long_string, may_have_long_token};
+use crate::json_strings::{STRING_BYTES_MAX, buffered_bytes_max, has_long_string};
 use crate::line_blocks::without_byte_order_mark;
 use crate::time_text::{EARLIEST_MS, LATEST_MS, parse_time};
 
@@ -35,9 +35,7 @@ pub fn decode(body: &[u8], now_ms: i64, columns: &mut SampleColumns) -> Result<(
         return Err(DecodeError::TooLarge { what: "JSON body", limit_bytes: u32::MAX as usize });
     }
     let body = without_byte_order_mark(body);
-    if may_have_long_token(body) {
-        columns.hold_copies_of(body.len())?;
-    }
+    columns.hold_copies_of(buffered_bytes_max(body))?;
     columns.has_elements = true;
     let mut elements = Elements { columns, now_ms, element: 0 };
     match body.trim_ascii() {

@@ -74,6 +74,11 @@ impl Sink for Import<'_> {
         Ok(())
     }
 
+    fn reserve(&mut self, bytes: usize) -> Result<(), String> {
+        let held = self.columns.hold(bytes);
+        self.begun(held)
+    }
+
     fn skip_exemplar(&mut self) {
         self.columns.exemplars_refused += 1;
     }

@@ -88,8 +88,8 @@ impl Body {
         let encoding = if is_framed { "x-snappy-framed" } else { &self.encoding };
         let reserve = |bytes| reader.memory.grow(bytes).map_err(PushFailure::from);
         let plain = compression::decompress_counted(encoding, self.bytes.clone(), decompressed_bytes_max, reserve)?;
-        // The parser allocates all metadata at the end, before it calls back.
-        reader.memory.grow(plain.len() + MEMORY_FACTOR * plain.len().min(GROUP_BYTES_MAX))?;
+        // For the metadata that the group keeps.
+        reader.memory.grow(MEMORY_FACTOR * plain.len().min(GROUP_BYTES_MAX))?;
         let result = read(self.format, &plain, HISTOGRAMS, &mut SeriesMemory::new(0), reader);
         result.map_err(|error| reader.stop.take().unwrap_or_else(|| PushFailure::Invalid(error.to_string())))
     }
@@ -173,6 +173,10 @@ impl Sink for Reader<'_> {
         self.pushed.failure.get_or_insert_with(|| PushFailure::Invalid(error().to_string()));
         // Counted too, so that their number is bounded.
         self.count(PushedValue::default().bytes(&[])).is_ok()
+    }
+
+    fn reserve(&mut self, bytes: usize) -> Result<(), String> {
+        self.memory.grow(bytes).or_else(|error| self.end(error.into()))
     }
 
     fn skip_exemplar(&mut self) {

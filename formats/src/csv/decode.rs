@@ -105,10 +105,10 @@ fn begins_description(text: &str) -> bool {
 /// Stages some rows; `first_line` is the number of the first line. Rows and values that cannot be read are listed in `columns.refused`.
 /// Fails when the rows are too many or their labels too large.
 pub fn decode(rows: &[u8], first_line: usize, format: &RowFormat, now_ms: i64, columns: &mut SampleColumns) -> Result<(), DecodeError> {
-    // A quoted field may span all lines.
-    columns.hold_copies_of(rows.len())?;
+    // A quoted field may span all lines, and is copied once. Invalid text is repaired first, which can triple it.
+    let is_damaged = str::from_utf8(rows).is_err();
+    columns.hold(rows.len() * if is_damaged { 7 } else { 1 })?;
     let text = String::from_utf8_lossy(if first_line == 1 { without_byte_order_mark(rows) } else { rows });
-    let is_damaged = matches!(text, Cow::Owned(_));
     // Each metric of a row has all of its labels, so legitimate rows expand more than other requests.
     let arena_max = columns.arena_mark() + 2 * arena_bytes_max(rows.len());
     let metric_count = format.metrics().count();

@@ -20,7 +20,7 @@ use storage::varint;
 
 use crate::columns::{Meter, SampleColumns};
 use crate::decode_error::{DecodeError, excerpt};
-use crate::json_strings::may_have_long_token;
+use crate::json_strings::buffered_bytes_max;
 use crate::line_blocks::without_byte_order_mark;
 #[cfg(test)]
 pub use crate::otlp::schema::KEY_VALUE;
@@ -44,9 +44,7 @@ pub fn to_protobuf(body: &[u8]) -> Result<Vec<u8>, DecodeError> {
 /// The same, counted against the budget of the empty `columns` that it will be decoded into.
 pub fn to_protobuf_for(body: &[u8], columns: &mut SampleColumns) -> Result<Vec<u8>, DecodeError> {
     let body = without_byte_order_mark(body);
-    if may_have_long_token(body) {
-        columns.hold_copies_of(body.len())?;
-    }
+    columns.hold_copies_of(buffered_bytes_max(body))?;
     let wire = to_protobuf_as(&METRICS_REQUEST, body, columns.meter.clone()).or_else(|error| {
         // Two copies, of which the second may be longer.
         let mut meter = columns.meter.clone();

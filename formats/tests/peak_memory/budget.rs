@@ -60,7 +60,7 @@ fn a_long_word_of_influx_is_not_copied() {
     }
 }
 
-/// A body of which one word, number or field is most is stored or refused without a copy of that part that the budget has not allowed.
+/// Each word, number or field in turn is made longer than the budget, or followed by as much of something that a parser keeps.
 #[test]
 fn no_decoder_copies_one_long_part_unasked() {
     const PART_BYTES: usize = 3 * MIB;
@@ -97,7 +97,20 @@ fn no_decoder_copies_one_long_part_unasked() {
         ("protobuf of remote write 1", protobuf("remote_write_v1").collect(), &v1::decode),
         ("protobuf of remote write 2", protobuf("remote_write_v2").collect(), &v2::decode),
     ];
-    let parts: [(&[u8], &[u8]); _] = [(b"", b"x"), (br"\n", b"x"), (br"\n", b"0"), (b"", b"0"), (b"", b"\xff"), (b"", br#","asInt":-1"#)];
+    let (label, nested) = (format!(r#"","{:200}":"b"#, "a"), format!(r#"{}"","#, "[".repeat(4000)));
+    let help = ["\n# HELP a ", "\n# HELP b "].map(|start| [start.as_bytes(), &[0xff; 1000]].concat()).concat();
+    // How the part begins, and what is then repeated.
+    let parts: [(&[u8], &[u8]); _] = [
+        (b"", b"x"),
+        (br"\n", b"x"),
+        (br"\n", b"0"),
+        (b"", b"0"),
+        (b"", b"\xff"),
+        (b"", br#","asInt":-1"#),
+        (b"", label.as_bytes()),
+        (br#","unknown":"#, nested.as_bytes()),
+        (b"", &help),
+    ];
     let mut copied = Vec::new();
     for (start, unit) in parts {
         let part = [start, &unit.repeat(PART_BYTES / unit.len())].concat();

@@ -153,7 +153,7 @@ impl<'a> Object<'a> {
         let members = value.as_object().ok_or_else(|| self.mismatch(member, value, "object of strings"))?;
         let text = |(name, text): (&String, &Value)| match text.as_str().or(text.is_null().then_some("")) {
             Some(text) => Ok((name.clone(), text.to_owned())),
-            None => Err(self.mismatch(&format!("{member}.{name}"), text, "string")),
+            None => Err(self.mismatch(&format!("{member}.{name:.1000}"), text, "string")),
         };
         members.iter().map(text).collect::<Result<_, _>>().map(Some)
     }

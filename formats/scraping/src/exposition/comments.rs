@@ -83,16 +83,14 @@ pub fn family(rest: &[u8]) -> String {
     name(rest.trim_start_matches(BLANKS)).map(|(name, _)| name).unwrap_or_default()
 }
 
-/// Merges consecutive lines about the same family into one entry. Stops at `bytes_max` of names and texts.
-pub fn families<'a>(lines: impl Iterator<Item = &'a [u8]>, is_openmetrics: bool, bytes_max: usize) -> Vec<Metadata> {
+/// Merges consecutive lines about the same family into one entry. Stops at the first line whose bytes of name and text do not fit.
+pub fn families<'a>(lines: impl Iterator<Item = &'a [u8]>, is_openmetrics: bool, mut fits: impl FnMut(usize) -> bool) -> Vec<Metadata> {
     let mut families: Vec<Metadata> = Vec::new();
-    let mut bytes = 0;
     for line in lines {
         let Some((keyword, rest)) = keyword(line) else { continue };
         let rest = lossy_start(rest, READ_BYTES_MAX);
         let Some((family, text)) = name(rest.trim_start_matches(BLANKS)) else { continue };
-        bytes += family.len() + text.len().min(HELP_BYTES_MAX);
-        if bytes > bytes_max {
+        if !fits(family.len() + text.len().min(HELP_BYTES_MAX)) {
             break;
         }
         if families.last().is_none_or(|last| last.metric != family) {
@@ -128,7 +126,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str, is_openmetrics: bool) -> Vec<(String, &'static str, String, String)> {
-        let families = families(text.lines().map(str::as_bytes), is_openmetrics, usize::MAX);
+        let families = families(text.lines().map(str::as_bytes), is_openmetrics, |_| true);
         families.into_iter().map(|family| (family.metric, family.metric_type.as_str(), family.help, family.unit)).collect()
     }
 
@@ -164,7 +162,7 @@ mod tests {
     #[test]
     fn only_the_stored_part_of_a_help_text_is_kept() {
         let line = [&b"# HELP a "[..], &[0xff; 10_000][..]].concat();
-        assert_eq!(families([&line[..]].into_iter(), false, usize::MAX)[0].help, "\u{fffd}".repeat(HELP_BYTES_MAX / 3));
+        assert_eq!(families([&line[..]].into_iter(), false, |_| true)[0].help, "\u{fffd}".repeat(HELP_BYTES_MAX / 3));
         assert_eq!([3, 4, 5].map(|bytes_max| kept_text("a\u{1f600}\u{1f600}".as_bytes(), bytes_max)), ["a", "a", "a\u{1f600}"]);
     }
 

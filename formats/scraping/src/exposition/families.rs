@@ -41,15 +41,14 @@ pub fn read<S: Sink>(body: &[u8], options: HistogramOptions, feed: Feed<'_, S>) 
             headers.push(header);
         }
     }
-    reader.feed.finish(headers_hash, |bytes_max| {
-        let mut bytes = 0;
-        let fits = |family: &Metadata| {
-            bytes += family.metric.len() + family.help.len() + family.unit.len();
-            bytes <= bytes_max
-        };
-        headers.iter().map(Header::metadata).take_while(fits).collect()
+    let finished = reader.feed.finish(headers_hash, |fits| {
+        headers
+            .iter()
+            .map(Header::metadata)
+            .take_while(|family| fits(family.metric.len() + family.help.len() + family.unit.len()))
+            .collect()
     });
-    Ok(())
+    finished.map_err(|problem| ReadError::in_family(number, "", &[], problem))
 }
 
 /// The raw name and metadata of a family.

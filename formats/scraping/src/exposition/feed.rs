@@ -120,11 +120,19 @@ impl<'f, S: Sink> Feed<'f, S> {
         });
     }
 
-    /// The body was read to its end. `families` gets the limit on their bytes.
-    pub fn finish(self, metadata_hash: u64, families: impl FnOnce(usize) -> Vec<Metadata>) {
+    /// The body was read to its end. `families` asks for the bytes of each further name or text, and stops when they do not fit.
+    pub fn finish(self, metadata_hash: u64, families: impl FnOnce(&mut dyn FnMut(usize) -> bool) -> Vec<Metadata>) -> Result<(), Problem> {
         let is_same = self.cache_pass.finish(metadata_hash);
-        let bytes_max = if S::IS_SCRAPE { SCRAPED_FAMILIES_BYTES_MAX } else { FAMILIES_BYTES_MAX };
-        self.sink.metadata(if is_same { None } else { Some(families(bytes_max)) });
+        let (mut left, mut reserved) = (if S::IS_SCRAPE { SCRAPED_FAMILIES_BYTES_MAX } else { FAMILIES_BYTES_MAX }, Ok(()));
+        let mut fits = |bytes: usize| {
+            let Some(rest) = left.checked_sub(bytes) else { return false };
+            left = rest;
+            // The little that a scrape may have must not fail it.
+            reserved = if S::IS_SCRAPE { Ok(()) } else { self.sink.reserve(bytes) };
+            reserved.is_ok()
+        };
+        let families = (!is_same).then(|| families(&mut fits));
+        reserved.map(|()| self.sink.metadata(families)).map_err(Problem::Refused)
     }
 }
 

@@ -58,7 +58,7 @@ pub trait Sink {
     /// Called when a malformed or excess exemplar is dropped. Its sample still follows.
     fn skip_exemplar(&mut self) {}
 
-    /// Called before the parser buffers this many more bytes until the end of a family. An error stops parsing.
+    /// Called before the parser buffers this many more bytes, of a family or of metadata. An error stops parsing.
     fn reserve(&mut self, _bytes: usize) -> Result<(), String> {
         Ok(())
     }

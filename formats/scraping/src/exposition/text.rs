@@ -63,8 +63,8 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
             Ok(()) => {
                 let (body, is_openmetrics, comments) = (self.body, self.is_openmetrics, self.comments);
                 let lines = comments.iter().map(|&(start, end)| &body[start as usize..end as usize]);
-                self.feed.finish(self.comments_hash, |bytes_max| comments::families(lines, is_openmetrics, bytes_max));
-                Ok(())
+                let finished = self.feed.finish(self.comments_hash, |fits| comments::families(lines, is_openmetrics, fits));
+                finished.map_err(|problem| ReadError::at(body, self.at, problem))
             }
             Err(problem) => Err(ReadError::at(self.body, self.at, problem)),
         }
