@@ -325,7 +325,7 @@ impl Committer {
             // New series count against their limit only once they are applied, so few may be under way.
             let weight = (batch.weight() + batch.label_bytes as u64).max(part.len() as u64 / BYTES_PER_WEIGHT_MAX);
             let turn = self.turn(shard, &queue, weight, is_large || is_slow || is_slow_at_leader, commit).await?;
-            if admission == Admission::All && batch.has_many_labels() {
+            if admission == Admission::All && batch.has_many_labels {
                 Box::pin(self.check_limits_elsewhere(shard, &turn)).await?;
             }
             let answer = match std::mem::take(&mut asks_leader) {

@@ -17,9 +17,9 @@ const BATCH_SAMPLES_MAX: usize = 64 << 10;
 const BATCH_LABEL_BYTES_MAX: usize = 512 << 10;
 
 /// The same for the memory that they may take in the index. For short labels that is over a hundred times their size. The batches that
-/// are under way when the limit on series is reached must leave most of its reserve.
-fn batch_series_bytes_max() -> usize {
-    memory_limiter::capped(12 << 20, 256)
+/// are under way when the limit on series is reached must leave most of its reserve, and each shard may have one.
+fn batch_series_bytes_max(shards: u32) -> usize {
+    memory_limiter::capped(12 << 20, 256 * shards.max(3) as usize / 3)
 }
 
 /// The same for exemplars and metadata, in bytes.
@@ -51,8 +51,8 @@ pub struct ShardBatch {
     pub record_weight: u64,
     /// The size of the label sets of new series.
     pub label_bytes: usize,
-    /// The most that they take in the index.
-    pub series_bytes: usize,
+    /// Whether they may take much of the index.
+    pub has_many_labels: bool,
     pub payload: Bytes,
 }
 
@@ -66,13 +66,8 @@ impl ShardBatch {
     pub fn is_large(&self) -> bool {
         (self.samples + self.record_weight) as usize > BATCH_SAMPLES_MAX / 16
             || self.payload.len() > BATCH_LABEL_BYTES_MAX / 8
-            || self.has_many_labels()
+            || self.has_many_labels
             || self.histograms >= BATCH_HISTOGRAMS_MAX
-    }
-
-    /// Whether its new series may take much of the index.
-    pub fn has_many_labels(&self) -> bool {
-        self.label_bytes > BATCH_LABEL_BYTES_MAX / 32 || self.series_bytes > batch_series_bytes_max() / 2
     }
 }
 
@@ -100,16 +95,29 @@ pub struct ShardEncoder<'m> {
     builder: BatchBuilder,
     label_bytes: usize,
     series_bytes: usize,
+    series_bytes_max: usize,
     histograms: u64,
     record_weight: u64,
     done: Vec<ShardBatch>,
 }
 
 impl<'m> ShardEncoder<'m> {
-    pub fn new(shard: ShardId, policy: ConflictPolicy, memory: &'m WriteMemory) -> ShardEncoder<'m> {
+    /// For `shard`, one of so many `shards`.
+    pub fn new(shard: ShardId, shards: u32, policy: ConflictPolicy, memory: &'m WriteMemory) -> ShardEncoder<'m> {
         let mut builder = SPARE_BUILDERS.lock().pop().unwrap_or_else(|| BatchBuilder::new(policy));
         builder.restart(policy);
-        ShardEncoder { shard, memory, builder, label_bytes: 0, series_bytes: 0, histograms: 0, record_weight: 0, done: Vec::new() }
+        let series_bytes_max = batch_series_bytes_max(shards);
+        ShardEncoder {
+            shard,
+            memory,
+            builder,
+            label_bytes: 0,
+            series_bytes: 0,
+            series_bytes_max,
+            histograms: 0,
+            record_weight: 0,
+            done: Vec::new(),
+        }
     }
 
     /// See [`BatchBuilder::set_ha_replica`].
@@ -194,7 +202,7 @@ impl<'m> ShardEncoder<'m> {
             || self.histograms >= BATCH_HISTOGRAMS_MAX
             || self.builder.record_bytes() >= BATCH_EXEMPLAR_BYTES_MAX
             || self.label_bytes >= BATCH_LABEL_BYTES_MAX
-            || self.series_bytes >= batch_series_bytes_max();
+            || self.series_bytes >= self.series_bytes_max;
         if is_full {
             self.flush();
         }
@@ -241,7 +249,8 @@ impl<'m> ShardEncoder<'m> {
         self.builder.clear();
         let (label_bytes, series_bytes) = (std::mem::take(&mut self.label_bytes), std::mem::take(&mut self.series_bytes));
         let (histograms, record_weight) = (std::mem::take(&mut self.histograms), std::mem::take(&mut self.record_weight));
-        ShardBatch { shard: self.shard, samples, histograms, record_weight, label_bytes, series_bytes, payload }
+        let has_many_labels = label_bytes > BATCH_LABEL_BYTES_MAX / 32 || series_bytes > self.series_bytes_max / 2;
+        ShardBatch { shard: self.shard, samples, histograms, record_weight, label_bytes, has_many_labels, payload }
     }
 
     /// Errors: the write was refused memory.
@@ -265,7 +274,7 @@ mod tests {
     #[test]
     fn many_label_bytes_make_several_batches_and_lose_nothing() {
         let memory = WriteMemory::unlimited();
-        let mut encoder = ShardEncoder::new(3, ConflictPolicy::Reject, &memory);
+        let mut encoder = ShardEncoder::new(3, 5, ConflictPolicy::Reject, &memory);
         let value = "v".repeat(10_000);
         for number in 0..1_000 {
             let mut canonical = Vec::new();
@@ -286,7 +295,7 @@ mod tests {
         let timestamps: Vec<i64> = (0..samples as i64).collect();
         let mut canonical = Vec::new();
         storage::labels::canonicalize(&mut vec![("__name__", "long")], &mut canonical).expect("valid");
-        let mut encoder = ShardEncoder::new(0, ConflictPolicy::Reject, &memory);
+        let mut encoder = ShardEncoder::new(0, 3, ConflictPolicy::Reject, &memory);
         encoder.push_new(&canonical, timestamps.iter().zip(std::iter::repeat(&1.0)));
         let batches = encoder.finish().expect("no limit");
         let definitions = |batch: &ShardBatch| storage::batch::BatchReader::parse(&batch.payload).expect("good").definitions().len();
@@ -301,7 +310,7 @@ mod tests {
         let memory = WriteMemory::unlimited();
         use storage::histogram::Encoded;
         let (mut encoder, encoded) =
-            (ShardEncoder::new(0, ConflictPolicy::Reject, &memory), model::histogram::Histogram::stale().encoded());
+            (ShardEncoder::new(0, 3, ConflictPolicy::Reject, &memory), model::histogram::Histogram::stale().encoded());
         encoder.push_known_mixed(7, (0..2500).map(|time_ms| (time_ms, Staged::Histogram(&encoded))));
         let batches = encoder.finish().expect("no limit");
         assert_eq!(batches.iter().map(|batch| batch.histograms).collect::<Vec<_>>(), [1024, 1024, 452]);
@@ -312,7 +321,7 @@ mod tests {
     #[test]
     fn short_metadata_fill_a_batch_by_their_number() {
         let memory = WriteMemory::unlimited();
-        let mut encoder = ShardEncoder::new(0, ConflictPolicy::Reject, &memory);
+        let mut encoder = ShardEncoder::new(0, 3, ConflictPolicy::Reject, &memory);
         (0..5000).for_each(|number| encoder.push_metadata(&Metadata { metric: format!("m{number}"), ..Metadata::default() }));
         let batches = encoder.finish().expect("no limit");
         assert_eq!(Vec::from_iter(batches.iter().map(|batch| batch.weight() / METADATA_WEIGHT)), [4096, 904]);
@@ -327,7 +336,7 @@ mod tests {
             histograms: 0,
             record_weight: 0,
             label_bytes: 0,
-            series_bytes: 0,
+            has_many_labels: false,
             payload: Bytes::new(),
         };
         let parts = by_shard(vec![batch(0, 1), batch(0, 2), batch(2, 3)]);
@@ -338,7 +347,7 @@ mod tests {
     #[test]
     fn the_labels_of_exemplars_fill_a_batch_too() {
         let memory = WriteMemory::unlimited();
-        let (mut encoder, mut canonical) = (ShardEncoder::new(0, ConflictPolicy::Reject, &memory), Vec::new());
+        let (mut encoder, mut canonical) = (ShardEncoder::new(0, 3, ConflictPolicy::Reject, &memory), Vec::new());
         storage::labels::canonicalize(&mut vec![("__name__", &"m".repeat(10_000))], &mut canonical).expect("valid");
         for timestamp_ms in 0..500 {
             encoder.push_new_exemplars(&canonical, [Exemplar { timestamp_ms, value: 1.0, labels: Vec::new() }].iter());
@@ -358,7 +367,7 @@ mod tests {
         let encoded = model::histogram::Histogram::stale().encoded();
         let encode = |histograms: i64| {
             let memory = WriteMemory::new(budget.reservation(Client::Node), 0);
-            let mut encoder = ShardEncoder::new(0, ConflictPolicy::Reject, &memory);
+            let mut encoder = ShardEncoder::new(0, 3, ConflictPolicy::Reject, &memory);
             encoder.push_new_mixed(&canonical, (0..histograms).map(|time_ms| (time_ms, Staged::Histogram(&encoded))));
             encoder.finish().map(|batches| batches.len())
         };
@@ -369,7 +378,7 @@ mod tests {
     fn exemplars_weigh_by_the_number_of_their_labels() {
         let batches = |labels: u8, count: usize| {
             let memory = WriteMemory::unlimited();
-            let mut encoder = ShardEncoder::new(0, ConflictPolicy::Reject, &memory);
+            let mut encoder = ShardEncoder::new(0, 3, ConflictPolicy::Reject, &memory);
             let labels = (0..labels).map(|number| (char::from(b'0' + number).to_string(), "v".to_owned())).collect();
             encoder.push_known_exemplars(7, std::iter::repeat_n(&Exemplar { timestamp_ms: 0, value: 1.0, labels }, count));
             Vec::from_iter(encoder.finish().expect("no limit").iter().map(ShardBatch::is_large))

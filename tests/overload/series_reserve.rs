@@ -70,7 +70,17 @@ async fn every_node_of_five_takes_a_few_series_when_one_shard_is_full() -> TestR
 
 #[tokio::test]
 async fn concurrent_writes_that_meet_the_limit_leave_the_reserve_to_others() -> TestResult {
-    let cluster = Cluster::start_with(TERN, 3, &["--memory-limit", "1GiB", "--ingest-series-bytes-max", "128MiB"]).await?;
+    meet_the_limit_concurrently("1").await
+}
+
+#[tokio::test]
+async fn the_batches_of_many_shards_leave_the_reserve_to_others() -> TestResult {
+    meet_the_limit_concurrently("5").await
+}
+
+async fn meet_the_limit_concurrently(shards_per_node: &str) -> TestResult {
+    let flags = ["--memory-limit", "1GiB", "--ingest-series-bytes-max", "128MiB", "--cluster-shards-per-node", shards_per_node];
+    let cluster = Cluster::start_with(TERN, 3, &flags).await?;
     let until_refused = async |writer: usize| {
         for request in 0..1000 {
             let names = |series| String::from_iter((0..100).map(|name| format!("l{writer}_{request}_{:x}=\"1\",", series * 100 + name)));

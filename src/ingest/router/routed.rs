@@ -387,7 +387,8 @@ impl Routed {
         memory: &WriteMemory,
         should_send: impl Fn(&Metadata) -> bool,
     ) -> Result<Vec<ShardBatch>, OverBudget> {
-        let mut encoders: Vec<ShardEncoder> = (0..self.topology.shards).map(|shard| ShardEncoder::new(shard, policy, memory)).collect();
+        let shards = self.topology.shards;
+        let mut encoders: Vec<ShardEncoder> = (0..shards).map(|shard| ShardEncoder::new(shard, shards, policy, memory)).collect();
         let share = self.columns.sample_count().saturating_sub(self.cache_misses()) / encoders.len();
         encoders.iter_mut().for_each(|encoder| encoder.reserve(share + share / 4));
         let check = [RefusalCause::TooOld, RefusalCause::TooFarInFuture].into_iter().any(|cause| self.refusals.has(cause))

@@ -54,7 +54,7 @@ impl Routed {
         policy: ConflictPolicy,
         memory: &WriteMemory,
     ) -> Result<Vec<ShardBatch>, OverBudget> {
-        let mut encoder = ShardEncoder::new(shard, policy, memory);
+        let mut encoder = ShardEncoder::new(shard, self.topology.shards, policy, memory);
         let (exemplars, mut pairs, mut canonical) = (Exemplars::new(self), Vec::new(), Vec::new());
         for (series, location) in self.locations.iter().enumerate().filter(|(_, location)| location.shard == shard) {
             canonical.clear();
