@@ -33,13 +33,18 @@ pub fn compile_for_request(
     pattern: &str,
     compile: impl FnOnce(&str) -> Result<AnchoredRegex, RegexError>,
 ) -> Result<AnchoredRegex, RegexError> {
+    let regex = heap::request_may_allocate(compile_bytes_max(pattern)).then(|| compile(pattern));
+    regex.filter(|_| heap::request_may_allocate(0)).unwrap_or_else(|| Err(RegexError(ReadMemory::REFUSAL.to_owned())))
+}
+
+/// About the most memory that compiling `pattern` takes.
+pub fn compile_bytes_max(pattern: &str) -> usize {
     /// For each copy that counted repetitions make. Only Unicode classes compile to more.
     const BYTES_PER_BYTE: usize = 1 << 10;
     let has_unicode_class = pattern.contains(r"\p") || pattern.contains(r"\P");
     let bytes = if has_unicode_class { usize::MAX } else { copies_max(pattern).saturating_mul(pattern.len() * BYTES_PER_BYTE) };
     // An automaton for each direction, their builder, and the syntax tree.
-    let regex = heap::request_may_allocate(bytes.min(3 * COMPILED_BYTES_MAX + parse_bytes_max(pattern))).then(|| compile(pattern));
-    regex.filter(|_| heap::request_may_allocate(0)).unwrap_or_else(|| Err(RegexError(ReadMemory::REFUSAL.to_owned())))
+    bytes.min(3 * COMPILED_BYTES_MAX + parse_bytes_max(pattern))
 }
 
 /// An upper bound on how often counted repetitions copy a part of `pattern`. Repetitions of a character or class cannot contain each other,

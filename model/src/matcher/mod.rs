@@ -15,7 +15,7 @@ use go_regex::{AnchoredRegex, RegexError, parse_bytes_max};
 use crate::heap::{self, ReadMemory};
 use crate::labels::write_label_name;
 use crate::quote::quote;
-pub use compiling::{compile_for_request, compile_in_turn, schedule_compiling_with};
+pub use compiling::{compile_bytes_max, compile_for_request, compile_in_turn, schedule_compiling_with};
 pub use cost::{PREFIX_BYTES_MAX, PatternCost};
 pub use deadline::RegexDeadline;
 use pattern::Pattern;

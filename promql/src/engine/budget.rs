@@ -13,7 +13,7 @@ use std::time::Instant;
 
 use model::heap::{self, ReadMemory};
 use model::histogram::{BUCKETS_MAX, FloatHistogram};
-use model::matcher::compile_in_turn;
+use model::matcher::{compile_bytes_max, compile_in_turn};
 
 use super::column::{Column, SAMPLE_BYTES, is_absent};
 use super::error::QueryError;
@@ -188,7 +188,7 @@ impl Budget {
 
     /// Calls `compile` for a regular expression that is compiled during the evaluation, once the node has the memory and a core for that.
     pub fn compile<T>(&self, pattern: &str, compile: impl Fn() -> T) -> Result<T, QueryError> {
-        self.keep_free(go_regex::parse_bytes_max(pattern))?;
+        self.keep_free(compile_bytes_max(pattern))?;
         let compiled = compile_in_turn(pattern, || self.is_overdue(), compile);
         self.check()?;
         compiled.ok_or(QueryError::Canceled(EVALUATION))

@@ -1,5 +1,7 @@
 //! Query errors. The messages are Prometheus' own, since users and dashboards know them.
 
+use model::labels::{Label, Labels};
+
 use crate::source::SourceError;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -25,6 +27,18 @@ pub enum QueryError {
     /// The query cannot be evaluated over this data.
     #[error("{0}")]
     Execution(String),
+}
+
+/// The first 16 KiB of labels, for an error message. Those that a query makes can have hundreds of megabytes.
+pub(super) fn shortened(labels: &Labels) -> Labels {
+    let mut left = 16_usize << 10;
+    let shorten = |label: &Label| {
+        left = left.checked_sub(label.name.len())?;
+        let value = &label.value[..label.value.floor_char_boundary(left)];
+        left -= value.len();
+        Some(Label::new(label.name.clone(), value))
+    };
+    labels.iter().map_while(shorten).collect()
 }
 
 impl QueryError {

@@ -232,6 +232,10 @@ fn functions_of_long_labels_check_the_deadline_within_one_call() {
         CHECKS.swap(0, Ordering::Relaxed)
     };
     assert!(checks(r#"sort_by_label(m, "long")"#) >= checks("sort(m)") + 90);
+    let product = format!(r#"label_join(m{{n="1"}}, "x", ""{}) * on () group_left "#, r#", "long""#.repeat(20));
+    let partners = |labels| format!(r#"({labels} count_values("v", vector(time())))"#);
+    let over_steps = |operand: String| checks(&format!("count_over_time({operand}[100s:1s] offset -100s)"));
+    assert!(over_steps(partners(product.as_str())) >= over_steps(partners(r#"m{n="1"} * on () group_left "#)) + 90);
     assert!(checks(r#"label_replace(m{n="1"}, "x", "$2", "long", "(.*)1(.*)")"#) >= 1000);
 }
 

@@ -3,11 +3,12 @@
 use std::cell::Cell;
 use std::sync::Mutex;
 
-use model::heap;
+use model::heap::{self, ReadMemory};
 use model::histogram::{CounterResetHint, FloatHistogram, Span};
 use model::labels::Labels;
 use model::sample::SampleValue;
 use promql::engine::{Engine, EngineOptions, QueryError, QueryOptions};
+use promql::memory_source::MemorySource;
 use promql::source::{SelectRequest, SeriesBuffer, SeriesCursor, Source, SourceError};
 use promql::{ParserOptions, parse};
 
@@ -119,5 +120,32 @@ fn no_call_allocates_much_between_two_measurements() {
         measure();
         MEASURED.get().1 > 1 << 20
     }));
+    assert!(breaches.is_empty(), "{breaches:#?}");
+}
+
+/// What is allocated and freed between two checks is never measured, so it must be small or reserved.
+#[test]
+fn patterns_and_errors_take_little_more_than_was_reserved() {
+    thread_local!(static RESERVED: Cell<usize> = const { Cell::new(0) });
+    heap::measure_with(measure);
+    go_regex::set_search_cache_bytes_max(0);
+    let checkpoint: fn(std::time::Instant) = |_| RESERVED.set(RESERVED.get().max(ReadMemory::all()));
+    let options = QueryOptions { checkpoint: Some(checkpoint), ..QueryOptions::default() };
+    let patterns = ["()".repeat(900), format!("{}a{}{{0,30}}", "(".repeat(200), ")".repeat(200)), r"\pL{1000}".to_owned()];
+    let searches = patterns.map(|pattern| format!("label_replace(vector(1), 'a', 'x', 'none', `{pattern}`)"));
+    let two = "label_replace(vector(1), 'z', '1', '', '') or label_replace(vector(1), 'z', '2', '', '')";
+    let two = format!("label_replace({two}, 'l', '{}', '', '')", "\x01".repeat(16 << 10));
+    let two = (0..100).fold(two, |inner, number| format!("label_join({inner}, 'l{number}', '', 'l')"));
+    let run = move || {
+        let engine = Engine::new(EngineOptions { threads_max: 1, ..EngineOptions::default() });
+        let breaches = searches.into_iter().chain([format!("vector(1) + ignoring (z) {two}")]).filter_map(|query| {
+            let (expr, source) = (parse(&query, ParserOptions::default()).expect("valid"), MemorySource::new());
+            let peak = allocator::peak_of(|| engine.instant(&source, &expr, 0, &options));
+            let excess = peak.saturating_sub(RESERVED.take());
+            (excess > 4 << 20).then(|| format!("{query:.60}: {} MiB", excess >> 20))
+        });
+        Vec::from_iter(breaches)
+    };
+    let breaches = std::thread::Builder::new().stack_size(64 << 20).spawn(run).expect("a thread").join().expect("no panic");
     assert!(breaches.is_empty(), "{breaches:#?}");
 }

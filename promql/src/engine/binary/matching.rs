@@ -4,12 +4,12 @@
 //! same signature that has a sample at this step. Each pair of series is processed over all steps at once.
 
 use hashbrown::HashMap;
-use model::labels::{Label, Labels};
+use model::labels::Labels;
 use model::sample::SampleValue;
 
 use super::super::budget::{Budget, Charge, Ticker, check_buckets};
 use super::super::column::{ABSENT, Column, SAMPLE_BYTES, is_absent};
-use super::super::error::QueryError;
+use super::super::error::{QueryError, shortened};
 use super::super::grid::Grid;
 use super::super::notes::Notes;
 use super::super::plan::VectorVector;
@@ -51,7 +51,7 @@ pub fn match_vectors(
         }
         let mut unmatched: Vec<bool> = (0..grid.steps).map(|step| column.is_present(step)).collect();
         for partner in ones[*signature].iter().map(|at| &one[*at]) {
-            ticker.tick(grid.steps + work(column, &operation.matching))?;
+            ticker.tick(grid.steps + work(column, &operation.matching) + work(partner, &operation.matching))?;
             let steps = (0..grid.steps).filter(|step| column.is_present(*step) && partner.is_present(*step));
             let steps: Vec<usize> = steps.inspect(|step| unmatched[*step] = false).collect();
             matcher.pair(Side::Column(column), Side::Column(partner), *signature, &steps, notes)?;
@@ -264,15 +264,4 @@ impl SeriesPairs<'_> {
              many-to-many matching not allowed: matching labels must be unique on one side"
         ))
     }
-}
-
-/// For an error message. Stored series never have more or longer labels, but those that a query makes can.
-fn shortened(labels: &Labels) -> Labels {
-    const VALUE_BYTES_MAX: usize = 16 << 10;
-    const LABELS_MAX: usize = 256;
-    labels
-        .iter()
-        .take(LABELS_MAX)
-        .map(|label| Label::new(label.name.clone(), &label.value[..label.value.floor_char_boundary(VALUE_BYTES_MAX)]))
-        .collect()
 }

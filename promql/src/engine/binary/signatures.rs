@@ -6,7 +6,7 @@ use hashbrown::{DefaultHashBuilder, HashTable};
 use model::labels::{Label, Labels, METRIC_NAME};
 
 use super::super::budget::Ticker;
-use super::super::column::Column;
+use super::super::column::{Column, SAMPLE_BYTES, series_bytes};
 use super::super::error::QueryError;
 use super::super::plan::has_name;
 use crate::ast::{MatchingMode, VectorMatching};
@@ -27,7 +27,7 @@ fn is_matched(name: &str, matching: &VectorMatching) -> bool {
 /// An upper bound on the cost, in samples, of matching a series' labels. The names to include are looked up even for a series without
 /// labels.
 pub fn work(column: &Column, matching: &VectorMatching) -> usize {
-    column.labels.len().max(1) * (matching.labels.len() + matching.include.len())
+    column.labels.len().max(1) * (matching.labels.len() + matching.include.len()) + series_bytes(&column.labels) / SAMPLE_BYTES
 }
 
 /// A number for each series of both sides; series with the same number match.

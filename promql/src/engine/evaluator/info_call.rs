@@ -2,7 +2,7 @@
 
 use model::matcher::Matcher;
 
-use super::super::error::QueryError;
+use super::super::error::{QueryError, shortened};
 use super::super::functions::info::InfoQuery;
 use super::super::grid::Grid;
 use super::super::instant::for_each_holding;
@@ -49,7 +49,7 @@ impl<'a> Evaluator<'a> {
                     notes.count(step, 1);
                 });
                 if has_histograms {
-                    let text = format!("this should be an info metric, with float samples: {}", buffer.labels);
+                    let text = format!("this should be an info metric, with float samples: {}", shortened(&buffer.labels));
                     return Err(QueryError::execution(text));
                 }
                 if !column.is_empty() {

@@ -8,7 +8,7 @@ use model::matcher::{MatchOp, Matcher};
 
 use super::super::budget::Budget;
 use super::super::column::{Column, SAMPLE_BYTES, is_absent, series_bytes};
-use super::super::error::QueryError;
+use super::super::error::{QueryError, shortened};
 use super::super::grid::Grid;
 
 /// The labels by which an info series finds the series it describes.
@@ -154,7 +154,7 @@ impl InfoQuery {
                 let time = info.floats[step];
                 match newest {
                     Some(existing) if existing.floats[step] == time => {
-                        let (existing, new) = (&existing.labels, &info.labels);
+                        let (existing, new) = (shortened(&existing.labels), shortened(&info.labels));
                         return Err(QueryError::execution(format!(
                             "found duplicate series for info metric: existing {existing} @ {time}, new {new} @ {time}"
                         )));

@@ -27,6 +27,9 @@ impl LabelReplacement {
         let (name, pattern) = (&target.value, &pattern.value);
         let regex = budget.compile(pattern, || AnchoredRegex::new(pattern).inspect(AnchoredRegex::prepare_slow_search).ok())?;
         let regex = regex.ok_or_else(|| QueryError::execution(format!("invalid regular expression in label_replace(): {pattern}")))?;
+        // A search for many groups takes megabytes, and may free them before they are measured.
+        budget.keep_free(regex.memory_bytes())?;
+        budget.check()?;
         if !target.is_label_name() {
             return Err(QueryError::execution(format!("invalid destination label name in label_replace(): {name}")));
         }
