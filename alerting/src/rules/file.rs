@@ -53,7 +53,7 @@ pub fn read_file(text: &str, options: &ReadOptions) -> Result<RuleFile, Vec<Prob
 
 /// Parses the valid parts of a rule file, and lists the others.
 pub fn read_usable(text: &str, options: &ReadOptions) -> (RuleFile, Vec<LeftOut>) {
-    let mut reader = Reader { options, left_out: Vec::new(), rules: Vec::new() };
+    let mut reader = Reader { options, left_out: Vec::new(), left_out_max: usize::MAX, rules: Vec::new() };
     let (groups, second) =
         load(text).and_then(|documents| Ok((reader.file(&documents.first)?, documents.second))).unwrap_or_else(|error| {
             reader.leave_out(Part::File, error);
@@ -67,10 +67,10 @@ pub fn read_usable(text: &str, options: &ReadOptions) -> (RuleFile, Vec<LeftOut>
     (RuleFile { groups, warnings }, reader.left_out)
 }
 
-/// Parses one group strictly, as the ruler API requires.
+/// Parses one group strictly, as the ruler API requires. It stops after about a thousand problems.
 pub fn read_group(text: &str, options: &ReadOptions) -> Result<GroupDefinition, Vec<Problem>> {
     let documents = load(text).map_err(|error| vec![error.into()])?;
-    let mut reader = Reader { options, left_out: Vec::new(), rules: Vec::new() };
+    let mut reader = Reader { options, left_out: Vec::new(), left_out_max: 1000, rules: Vec::new() };
     let group = reader.group(&documents.first).map_err(|error| vec![error.into()])?;
     if reader.left_out.is_empty() { Ok(group) } else { Err(problems(reader.left_out)) }
 }
@@ -89,6 +89,8 @@ fn unknown_fields(fields: &Fields<'_>) -> Result<Vec<YamlError>, YamlError> {
 struct Reader<'o> {
     options: &'o ReadOptions,
     left_out: Vec<LeftOut>,
+    /// After so many errors, no further rule is read.
+    left_out_max: usize,
     /// The position of each valid rule, in order.
     rules: Vec<Position>,
 }
@@ -157,6 +159,9 @@ impl Reader<'_> {
         }
         let mut definitions = Vec::with_capacity(rules.len());
         for (index, rule) in rules.iter().filter(|rule| !rule.is_null()).enumerate() {
+            if self.left_out.len() >= self.left_out_max {
+                break;
+            }
             let (mut causes, mut unknown) = (Vec::new(), Vec::new());
             let (rule_name, definition) = self.rule(rule, &mut causes, &mut unknown);
             if causes.is_empty() {

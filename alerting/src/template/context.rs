@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 
 use go_regex::SearchRegex;
+use model::heap;
 use model::labels::Label;
 
 use super::value::{TemplateSample, Value};
@@ -65,11 +66,11 @@ pub enum RouteLabels {
 }
 
 const TEXT_TOO_LONG: &str = "the text is longer than";
-const TOO_MANY_STEPS: &str = "the template takes more than";
+const TAKES_TOO_MUCH: &str = "the template takes more than";
 
 /// Whether a template failed because of the size of its data, and so may succeed with less.
 pub fn is_too_large(error: &str) -> bool {
-    error.contains(TEXT_TOO_LONG) || error.contains(TOO_MANY_STEPS)
+    error.contains(TEXT_TOO_LONG) || error.contains(TAKES_TOO_MUCH)
 }
 
 /// Bounds on one rendering.
@@ -105,7 +106,7 @@ const LARGE_MESSAGE_BYTES: usize = 256 << 20;
 const TEXT_BYTES: usize = 512;
 const TEXT_COPIES: usize = 8;
 /// The memory of a parsed template per byte of its source.
-const PARSED_BYTES_PER_BYTE: usize = 128;
+pub const PARSED_BYTES_PER_BYTE: usize = 128;
 
 /// Five renderings at their limit. A message has two or three texts that list all of its alerts.
 const SHARED_STEPS: usize = 10_000_000;
@@ -178,17 +179,17 @@ impl SharedBudget {
         let allowed = self.steps_left.get() + OWN_STEPS_PER_BYTE * bytes;
         let mut limits = Limits { steps_max: limits.steps_max.min(allowed), ..limits };
         if let Some(bytes_max) = self.smaller_bytes {
-            // Limiting steps also limits the memory of intermediate values.
             limits.steps_max = limits.steps_max.min(bytes_max / COPIED_BYTES_PER_STEP);
             limits.output_bytes_max = limits.output_bytes_max.min(bytes_max / TEXT_COPIES);
         }
-        let work = Work { is_overdrawn: self.steps_left.get() == 0, ..Work::new(limits) };
+        let allocated_max = self.smaller_bytes.map_or(ALLOCATED_BYTES_MAX, |bytes| bytes.clamp(1 << 20, ALLOCATED_BYTES_MAX));
+        let work = Work { is_overdrawn: self.steps_left.get() == 0, allocated_max, ..Work::new(limits) };
         let rendered = render(&work);
         // Steps beyond the limit were not run, so they are not charged. The output is, because the caller keeps it in memory.
         let steps = work.steps.get().min(work.limits.steps_max + 1) + rendered.as_ref().map_or(0, String::len) / SCANNED_BYTES_PER_STEP;
         self.steps_left.set(self.steps_left.get().min(allowed.saturating_sub(steps.max(work.compile_steps.get()))));
         if steps > allowed {
-            return Err(format!("{TOO_MANY_STEPS} is left of the steps for all templates together; use fewer or simpler ones"));
+            return Err(format!("{TAKES_TOO_MUCH} is left of the steps for all templates together; use fewer or simpler ones"));
         }
         Ok(rendered)
     }
@@ -205,8 +206,13 @@ pub struct Work {
     /// Whether a [`SharedBudget`] is used up. Then only patterns that are sure to be small are compiled.
     is_overdrawn: bool,
     expressions: RefCell<HashMap<String, SearchRegex>>,
+    /// [`heap::held_by_thread`] at the beginning, and how many bytes it may grow.
+    held_before: isize,
+    allocated_max: usize,
 }
 
+/// What a rendering without a [`Checkpoint`] may allocate. Steps do not bound that well: a map of one entry takes 700 bytes.
+const ALLOCATED_BYTES_MAX: usize = 32 << 20;
 /// A compiled expression costs as much time as this many steps, and a byte of it as a few more.
 const EXPRESSION_STEPS: usize = 500;
 /// Bytes per step for a compiled expression, and for [`SearchRegex::search_cost`].
@@ -226,7 +232,16 @@ const EXPRESSIONS_MAX: usize = 100;
 impl Work {
     pub fn new(limits: Limits) -> Work {
         let (steps, checked_steps, compile_steps, is_overdrawn, expressions) = Default::default();
-        Work { limits, steps, checked_steps, compile_steps, is_overdrawn, expressions }
+        let (held_before, allocated_max) = (heap::held_by_thread(), ALLOCATED_BYTES_MAX);
+        Work { limits, steps, checked_steps, compile_steps, is_overdrawn, expressions, held_before, allocated_max }
+    }
+
+    /// Fails if the rendering holds too much memory, as measured.
+    pub fn check_allocated(&self) -> Result<(), String> {
+        match usize::try_from(heap::held_by_thread().wrapping_sub(self.held_before)) {
+            Ok(bytes) if bytes > self.allocated_max => Err(format!("{TAKES_TOO_MUCH} {} bytes of memory", self.allocated_max)),
+            _ => Ok(()),
+        }
     }
 
     /// True once for every [`CHECKPOINT_STEPS`].
@@ -246,7 +261,7 @@ impl Work {
     pub fn spend(&self, steps: usize) -> Result<(), String> {
         self.steps.set(self.steps.get().saturating_add(steps));
         if self.steps.get() > self.limits.steps_max {
-            return Err(format!("{TOO_MANY_STEPS} {} steps", self.limits.steps_max));
+            return Err(format!("{TAKES_TOO_MUCH} {} steps", self.limits.steps_max));
         }
         Ok(())
     }

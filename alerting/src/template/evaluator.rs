@@ -334,7 +334,7 @@ impl<'a> Evaluator<'a> {
         let charge = if is_shallow || COPYING_FUNCTIONS.contains(&name) { Work::read } else { Work::scan };
         let mut charged = arguments.iter().filter(|argument| argument.as_text().is_some() || !is_shallow);
         let bytes = self.work.bytes_for(|| charged.try_for_each(|argument| charge(self.work, argument)))?;
-        self.context.checkpoint.map_or(Ok(()), |checkpoint| checkpoint(bytes))?;
+        self.check_memory(bytes)?;
         let expand = |text: &str| self.expand(text);
         let call = Call { name, arguments, context: self.context, data: self.data, work: self.work, expand: &expand };
         self.counted(function(&call).map_err(|why| format!("error calling {name}: {why}"))?)
@@ -343,7 +343,9 @@ impl<'a> Evaluator<'a> {
     /// A field shares its value; a method with arguments, and these without, make a new one.
     fn field(&self, owner: &Value, name: &str, arguments: &[Value]) -> Result<Value, String> {
         self.work.spend_bytes(name.len())?;
-        arguments.iter().try_for_each(|argument| self.work.scan(argument))?;
+        if !arguments.is_empty() {
+            self.check_memory(self.work.bytes_for(|| arguments.iter().try_for_each(|argument| self.work.scan(argument)))?)?;
+        }
         let value = field(owner, name, arguments, self.work)?;
         let is_new = !arguments.is_empty() || matches!(name, "String" | "Firing" | "Resolved" | "SortedPairs" | "Names" | "Values");
         if is_new { self.work.spend_bytes(owner.own_bytes()).and_then(|()| self.counted(value)) } else { Ok(value) }
@@ -359,8 +361,13 @@ impl<'a> Evaluator<'a> {
             return Err(self.work.too_long());
         }
         self.work.spend_bytes(value.own_bytes())?;
-        self.context.checkpoint.map_or(Ok(()), |checkpoint| checkpoint(0))?;
+        self.check_memory(0)?;
         Ok(value)
+    }
+
+    /// Checks what the rendering has allocated, before it allocates up to `more` bytes.
+    fn check_memory(&self, more: usize) -> Result<(), String> {
+        self.context.checkpoint.map_or_else(|| self.work.check_allocated(), |checkpoint| checkpoint(more))
     }
 
     /// Renders another template with the same data, for a route label that uses others. The result is plain text; it is escaped where it is

@@ -98,26 +98,16 @@ const PIECES: [(&str, Piece<'static>); 38] = [
 ];
 
 /// Splits a layout into its pieces.
-pub fn pieces(layout: &str) -> Vec<Piece<'_>> {
-    let mut pieces = Vec::new();
-    let (mut rest, mut literal) = (layout, layout);
-    while !rest.is_empty() {
-        let Some((length, piece)) = piece_at(rest) else {
-            rest = &rest[rest.chars().next().map_or(1, char::len_utf8)..];
-            continue;
-        };
-        let before = &literal[..literal.len() - rest.len()];
-        if !before.is_empty() {
-            pieces.push(Piece::Literal(before));
-        }
-        pieces.push(piece);
+pub fn pieces(layout: &str) -> impl Iterator<Item = Piece<'_>> {
+    let mut rest = layout;
+    std::iter::from_fn(move || {
+        let (length, piece) = piece_at(rest).or_else(|| {
+            let length = rest.char_indices().find(|(at, _)| piece_at(&rest[*at..]).is_some()).map_or(rest.len(), |(at, _)| at);
+            (length > 0).then(|| (length, Piece::Literal(&rest[..length])))
+        })?;
         rest = &rest[length..];
-        literal = rest;
-    }
-    if !literal.is_empty() {
-        pieces.push(Piece::Literal(literal));
-    }
-    pieces
+        Some(piece)
+    })
 }
 
 fn piece_at(rest: &str) -> Option<(usize, Piece<'static>)> {

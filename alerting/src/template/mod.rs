@@ -21,7 +21,7 @@ mod templates;
 mod evaluator;
 mod render;
 
-pub use context::{Checkpoint, Context, Escaping, Limits, Query, RouteLabels, SharedBudget, is_too_large};
+pub use context::{Checkpoint, Context, Escaping, Limits, PARSED_BYTES_PER_BYTE, Query, RouteLabels, SharedBudget, is_too_large};
 pub use error::TemplateError;
 pub use escape::{path_escape, url_query};
 pub use functions::{Call, Function, FunctionTable, table_link};

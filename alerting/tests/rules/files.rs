@@ -150,3 +150,9 @@ proptest! {
         let _ = read_file(&pieces.concat(), &ReadOptions::default());
     }
 }
+
+#[test]
+fn a_group_of_very_many_invalid_rules_is_refused_for_the_first_ones() {
+    let problems = read_group(&format!("name: g\nrules: [{}]", "a,".repeat(100_000)), &ReadOptions::default()).unwrap_err();
+    assert!((1000..20_000).contains(&problems.len()), "{}", problems.len());
+}

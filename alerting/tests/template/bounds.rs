@@ -1,8 +1,11 @@
 //! Templates come from users: any template finishes quickly and safely.
 
-use alerting::template::{Context, Escaping, FunctionTable, Templates, Value};
+use std::cell::Cell;
+
+use alerting::template::{Context, Escaping, FunctionTable, SharedBudget, Templates, Value};
 use proptest::prelude::*;
 
+use crate::allocator::{self, peak_of};
 use crate::expand_rule;
 
 #[test]
@@ -22,6 +25,33 @@ fn what_would_not_end_is_ended() {
     for (text, why) in cases {
         let error = expand_rule(text).unwrap_err();
         assert!(error.contains(why), "{text}: {error}");
+    }
+}
+
+#[test]
+fn methods_announce_what_they_allocate() {
+    let announced = Cell::new(0);
+    let checkpoint = |bytes: usize| {
+        announced.set(announced.get().max(bytes));
+        Ok(())
+    };
+    let context = Context { checkpoint: Some(&checkpoint), ..Context::new(0, "") };
+    for (call, piece) in [("(toTime 0).Format .", "3"), ("(toTime 0).Format .", "2006"), ("(toTime 0).AppendFormat `` .", "1")] {
+        let (templates, data) = (Templates::new(FunctionTable::rules()), Value::from(piece.repeat(1 << 20)));
+        let peak = peak_of(|| templates.expand("test", &format!("{{{{ $x := {call} }}}}"), &data, &context));
+        assert!(peak <= announced.take(), "{call} of {piece}: {peak} bytes");
+    }
+}
+
+#[test]
+fn the_values_of_a_notification_take_limited_memory() {
+    model::heap::measure_with(allocator::used);
+    let (templates, chain) = (Templates::new(FunctionTable::notifications()), format!("(1{}) ", "|dict ``".repeat(47)));
+    let text = format!("{{{{ $l := list }}}}{{{{ range 900 }}}}{{{{ $l = append $l (list {}) }}}}{{{{ end }}}}", chain.repeat(20));
+    for (budget, mib) in [(SharedBudget::for_large_message(), 32), (SharedBudget::for_smaller_message(8 << 20), 8)] {
+        let expand = || templates.expand_within(&budget, "test", &text, &Value::default(), &Context::new(0, ""));
+        let peak = peak_of(|| assert!(expand().is_err()));
+        assert!(peak < (mib + 2) << 20, "{} MiB", peak >> 20);
     }
 }
 

@@ -1,6 +1,8 @@
 //! Templates as people write them: the language, the functions of rules and of notifications, and the bounds
 //! on all of it.
 
+#[path = "../../../promql/tests/peak_memory/allocator.rs"]
+mod allocator;
 mod language;
 mod rules;
 mod notifications;
