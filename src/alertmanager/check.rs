@@ -44,7 +44,7 @@ fn describe(file: &Path) -> Result<String, String> {
             let _ = writeln!(found, "  WARNING: templates: no file matches {}; correct the pattern or remove it", pattern.display());
         }
     }
-    for warning in &configuration.warnings {
+    for warning in config.warnings.iter().chain(&config.template_errors(&configuration.templates)) {
         let _ = writeln!(found, "  WARNING: {warning}");
     }
     Ok(found)

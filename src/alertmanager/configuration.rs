@@ -33,8 +33,6 @@ pub struct Configuration {
     pub config: Config,
     pub templates: Templates,
     pub files: SecretFiles,
-    /// Settings that behave differently than users may expect.
-    pub warnings: Vec<String>,
     /// One line for each unknown field.
     pub left_out: Vec<String>,
 }
@@ -87,10 +85,9 @@ impl Document {
         let config = Config::parse_usable(&self.file, &self.text).map_err(|error| error.to_string())?;
         let files = self.templates.iter().map(|(name, text)| (name.as_str(), text.as_str()));
         let templates = default_templates(files).map_err(|error| format!("templates: {error}"))?;
-        let warnings = [config.warnings.clone(), config.template_errors(&templates)].concat();
         let files = self.folder.clone().map_or(SecretFiles::Refused, SecretFiles::Below);
         let left_out = config.left_out.iter().map(|error| format!("{}:{error} (left out: this field)", self.file)).collect();
-        Ok(Configuration { config, templates, files, warnings, left_out })
+        Ok(Configuration { config, templates, files, left_out })
     }
 
     pub fn encode(&self) -> Result<Vec<u8>, String> {

@@ -77,6 +77,10 @@ impl Budget {
         Budget { compiled: HashMap::new(), ..self }
     }
 
+    pub fn spent(&self) -> usize {
+        self.spent
+    }
+
     pub fn has_compiled(&self, pattern: &str) -> bool {
         self.compiled.contains_key(pattern)
     }

@@ -157,6 +157,11 @@ impl Config {
         Ok((receiver.map_err(|error| error.message)?, budget))
     }
 
+    /// About the memory of one copy, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.budget.spent()
+    }
+
     pub fn receiver(&self, name: &str) -> Option<&Receiver> {
         self.receivers.get(*self.receiver_positions.get(name)?)
     }
