@@ -22,7 +22,7 @@ use super::keys::{CONFIG, HISTORY};
 use super::leadership::Leadership;
 use super::listings::{LISTINGS_MAX, Listings, is_listing, room_bytes};
 use super::metrics::{ClusterGauges, ManagerMetrics};
-use super::reading::{Heavy, parse_filters, read_on_blocking_thread};
+use super::reading::{Heavy, parse_request, read_on_blocking_thread};
 use super::scheduler::Queue;
 use super::sender::Sender;
 use super::state::{ManagerContext, stored};
@@ -257,7 +257,10 @@ impl AlertManager {
         let wire::ApiCall { path, query, sender, room_bytes: of_caller, .. } = call;
         let parameters = match query.is_empty() {
             true => Parameters::parse(""),
-            false => parse_filters(sender.clone(), move || Parameters::parse(&query)).await.map_err(Status::resource_exhausted)?,
+            false => {
+                let parsed = parse_request(Some(Heavy::Read(sender.clone())), move || Parameters::parse(&query));
+                parsed.await.map_err(Status::resource_exhausted)?
+            }
         };
         let slot = if is_listing(&path) { self.listers.acquire(sender).await.ok() } else { None };
         let ((snapshot, now_ms), server) = (leadership.snapshot().await.map_err(|_| not_here())?, self.describe());
@@ -369,7 +372,7 @@ async fn write_here(leadership: &Leadership, turns: Option<&Arc<FairSemaphore<St
     let (sender, client) = (AlertSender::client(&sender), sender);
     let read = move || api::Write { method: &method, path: &path, content_type: content_type.as_deref(), body: &body, sender }.read();
     // The parser holds the permit until it ends, even if the call times out.
-    let (read, _turn) = read_on_blocking_thread(heavy, move || (read(), turn)).await.map_err(Status::internal)?;
+    let (read, _turn) = parse_request(heavy, move || (read(), turn)).await.map_err(Status::resource_exhausted)?;
     let mut change = match read {
         Ok(change) => change,
         Err(refusal) => return Ok(refusal),

@@ -40,16 +40,16 @@ pub async fn read_on_blocking_thread<T: Send + 'static>(
     job.await.map_err(|error| error.to_string())
 }
 
-/// Runs `parse`, which may compile the patterns of a `client` that reads. They reserve their memory like those of a query, and are not
-/// compiled once the future is dropped. Fails if the node has no memory for them.
-pub async fn parse_filters<T: Send + 'static>(client: String, parse: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
+/// Runs `parse`, which may compile a client's patterns. They reserve their memory like those of a query, and are not compiled once the
+/// future is dropped. Fails if the node has no memory for them.
+pub async fn parse_request<T: Send + 'static>(heavy: Option<Heavy>, parse: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
     let gone = CancellationToken::new();
     let _gone_when_dropped = gone.clone().drop_guard();
     let serve = move || heap::serve_request(Arc::default(), move || gone.is_cancelled(), parse);
-    read_on_blocking_thread(Some(Heavy::Read(client)), serve).await?.ok_or_else(|| ReadMemory::REFUSAL.to_owned())
+    read_on_blocking_thread(heavy, serve).await?.ok_or_else(|| ReadMemory::REFUSAL.to_owned())
 }
 
-/// Parses the API's `filter` parameters, one matcher each. The outer error is that of [`parse_filters`], the inner one the client's.
+/// Parses the API's `filter` parameters, one matcher each. The outer error is that of [`parse_request`], the inner one the client's.
 pub async fn read_matchers(texts: Vec<String>, client: &Client) -> Result<Result<Vec<Matcher>, String>, String> {
     if texts.is_empty() {
         return Ok(Ok(Vec::new()));
@@ -58,7 +58,7 @@ pub async fn read_matchers(texts: Vec<String>, client: &Client) -> Result<Result
         let mut patterns = PatternBudget::default();
         texts.iter().map(|text| patterns.compile(text, || parse_matcher(text))).collect()
     };
-    parse_filters(client.to_string(), read).await
+    parse_request(Some(Heavy::Read(client.to_string())), read).await
 }
 
 #[cfg(test)]

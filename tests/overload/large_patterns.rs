@@ -4,10 +4,11 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use serde_json::json;
 use tern_jepsen::client::http_builder;
 use tern_jepsen::cluster::Cluster;
 
-use super::memory_limit::{finish, limited_node};
+use super::memory_limit::{UNLIMITED, fill_with_requests, finish, limited_node};
 use crate::support::*;
 
 /// Posts `form` from so many addresses, because one client compiles few patterns at once. Some must be refused.
@@ -42,4 +43,27 @@ async fn the_pattern_of_label_replace_is_parsed_only_if_there_is_memory() -> Tes
 async fn the_pattern_of_a_deletion_is_parsed_only_if_there_is_memory() -> TestResult {
     let form = format!("match[]=m{{z=~'{}'}}", ".".repeat(262_000));
     ask_at_once(limited_node(&["--web-enable-admin-api", "true"]).await?, 32, "/api/v1/admin/tsdb/delete_series", &form).await
+}
+
+#[tokio::test]
+async fn a_full_node_refuses_large_patterns_in_filters_and_silences_and_not_small_ones() -> TestResult {
+    let cluster = limited_node(&["--query-bytes-in-flight-max", UNLIMITED]).await?;
+    let client = cluster.client(1);
+    expect_status(&client.get("/api/v2/receivers", &[]).await?, 200);
+    let _stalled = fill_with_requests(&cluster.node(1)?.http.address()).await?;
+    for (path, name, matcher) in
+        [("/api/v2/receivers", "receiver", ""), ("/api/v2/silences", "filter", "a=~"), ("/api/v1/alerts/history", "filter", "a=~")]
+    {
+        let refused = client.get(path, &[(name, &format!(r"{matcher}\pL+"))]).await?;
+        assert!(refused.status == 503 && refused.text().contains("memory_limit"), "{path}: {:.200}", refused.text());
+        expect_status(&client.get(path, &[(name, &format!("{matcher}web-.*"))]).await?, 200);
+    }
+    for (pattern, status) in [(r"\pL+", 503), ("web-.*", 200)] {
+        let matchers = json!([{"name": "a", "value": pattern, "isRegex": true}]);
+        let silence = json!({
+            "matchers": matchers, "startsAt": "2020-01-01T00:00:00Z", "endsAt": "2099-01-01T00:00:00Z", "createdBy": "a", "comment": "a",
+        });
+        expect_status(&client.post("/api/v2/silences", &[("content-type", "application/json")], silence.to_string()).await?, status);
+    }
+    cluster.finish()
 }

@@ -467,22 +467,6 @@ async fn large_frames_of_other_nodes_are_received_only_if_there_is_memory() -> T
 }
 
 #[tokio::test]
-async fn a_full_node_refuses_large_patterns_in_filters_of_alerts_and_not_small_ones() -> TestResult {
-    let cluster = limited_node(&["--query-bytes-in-flight-max", UNLIMITED]).await?;
-    let client = cluster.client(1);
-    expect_status(&client.get("/api/v2/receivers", &[]).await?, 200);
-    let _stalled = fill_with_requests(&cluster.node(1)?.http.address()).await?;
-    for (path, name, matcher) in
-        [("/api/v2/receivers", "receiver", ""), ("/api/v2/silences", "filter", "a=~"), ("/api/v1/alerts/history", "filter", "a=~")]
-    {
-        let refused = client.get(path, &[(name, &format!(r"{matcher}\pL+"))]).await?;
-        assert!(refused.status == 503 && refused.text().contains("memory_limit"), "{path}: {:.200}", refused.text());
-        expect_status(&client.get(path, &[(name, &format!("{matcher}web-.*"))]).await?, 200);
-    }
-    cluster.finish()
-}
-
-#[tokio::test]
 async fn a_storm_of_alerts_is_refused_before_new_series_are() -> TestResult {
     let cluster = Cluster::start_with(TERN, 1, &["--memory-limit", "512MiB"]).await?;
     let (client, text) = (cluster.client(1), "x".repeat(50_000));
