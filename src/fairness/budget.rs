@@ -1,4 +1,4 @@
-//! A memory limit that many senders inside a node share: scrape targets, or rule groups. The sender that uses most is refused first.
+//! A memory limit that many senders inside a node share: scrape targets, rule groups, or reads. The sender that uses most is refused first.
 //!
 //! Each sender has a [`Share`], and holds bytes through [`Lease`]s. Nothing blocks. Two rules keep room for the others:
 //! - a sender may hold three times the bytes that remain free, so a single sender gets at most three quarters of the budget;
@@ -11,8 +11,8 @@
 //! Near `memory_limit`, heavy senders and groups are refused earlier.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 
 use futures::FutureExt;
 use model::heap;
@@ -21,6 +21,7 @@ use tokio::sync::oneshot;
 use super::usage::Usage;
 use crate::system::memory_limiter;
 use crate::system::mutex::Mutex;
+use crate::system::throttle::Owner;
 
 /// A lease up to this size only has to fit into the budget, so that a sender over its share can still report that.
 const REPORT_BYTES: usize = 4 << 10;
@@ -47,6 +48,8 @@ pub struct FairBudget {
     shares_reserve: bool,
     /// By the address of their group.
     idle: Mutex<HashMap<usize, IdleLeases>>,
+    /// The groups of [`Self::share_of_read`].
+    clients: Mutex<HashMap<u64, Weak<Share>>>,
 }
 
 /// Leases that may be taken away, by size and by the address of their owner. Dropping the sender tells the owner.
@@ -135,6 +138,19 @@ impl FairBudget {
     /// Creates the share of one more sender.
     pub fn share(self: &Arc<Self>) -> Arc<Share> {
         Arc::new(Share { budget: Arc::clone(self), group: None, used: Usage::default() })
+    }
+
+    /// Creates the share of one more read. All reads of the calling thread's client form a group.
+    pub fn share_of_read(self: &Arc<Self>) -> Arc<Share> {
+        let Owner::Client(client) = Owner::current() else { return self.share() };
+        let mut clients = self.clients.lock();
+        let group = clients.get(&client).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let group = self.share();
+            clients.retain(|_, group| group.strong_count() > 0);
+            clients.insert(client, Arc::downgrade(&group));
+            group
+        });
+        group.member()
     }
 
     /// Bytes that all senders hold.
@@ -317,6 +333,18 @@ mod tests {
         assert!(budget.share().lease().grow(2 * MIB).is_err_and(|refusal| refusal.is_large()));
         held[0].resize(0).expect("fewer");
         assert!(budget.share().lease().grow(2 * MIB).is_ok());
+    }
+
+    #[test]
+    fn the_reads_of_one_client_leave_room_for_a_large_read_of_another() {
+        let budget = FairBudget::new(256 * MIB, "setting");
+        let read_of = |client| Owner::Client(client).sync_scope(|| budget.share_of_read());
+        let held: Vec<Lease> = (0..4).map(|_| filled(&read_of(1))).collect();
+        assert!(read_of(1).lease().grow(MIB).is_ok());
+        assert!(read_of(2).lease().grow(30 * MIB).is_ok());
+        drop(held);
+        let _read = read_of(3);
+        assert_eq!(budget.clients.lock().len(), 1, "clients without reads are forgotten");
     }
 
     #[test]

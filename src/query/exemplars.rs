@@ -75,7 +75,7 @@ struct ResultMemory {
 
 impl ResultMemory {
     fn new(budget: &Arc<FairBudget>, bytes_max: usize) -> ResultMemory {
-        ResultMemory { lease: budget.share().lease(), bytes: 0, bytes_max }
+        ResultMemory { lease: budget.share_of_read().lease(), bytes: 0, bytes_max }
     }
 
     fn grow(&mut self, bytes: usize) -> Result<(), SourceError> {

@@ -139,7 +139,7 @@ struct Union<T, M> {
 
 impl<T, M: Fn(&mut Vec<T>)> Union<T, M> {
     fn new(budget: &Arc<FairBudget>, bytes_max: usize, text_of: fn(&T) -> &Arc<str>, merge: M) -> Self {
-        let items = LabelList { items: Vec::new(), memory: budget.share().lease() };
+        let items = LabelList { items: Vec::new(), memory: budget.share_of_read().lease() };
         Union { items, text_of, merge, merged: 0, copied_bytes: 0, bytes_max }
     }
 

@@ -60,7 +60,7 @@ impl TopSeries {
     fn count(inquiry: &LabelLookup<'_>, limit: usize, focus: Option<&str>) -> Result<TopSeries, SourceError> {
         let top = || Largest::new(limit);
         let (mut metrics, mut labels, mut bytes, mut pairs, mut focused) = (top(), top(), top(), top(), top());
-        let (mut label_pairs, mut memory) = (0, LABEL_MEMORY.share().lease());
+        let (mut label_pairs, mut memory) = (0, LABEL_MEMORY.share_of_read().lease());
         for name in inquiry.names()?.iter() {
             let values = inquiry.value_counts(name)?;
             let prefix: Arc<str> = format!("{name}=").into();

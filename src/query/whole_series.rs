@@ -87,7 +87,7 @@ impl WholeSeries {
     ) -> Result<SeriesStream, QueryFailure> {
         let source = &self.source;
         let start_ms = start_ms.max(source.oldest_ms);
-        let (mut cursors, mut bytes, share) = (Vec::new(), 0_usize, LABEL_MEMORY.share());
+        let (mut cursors, mut bytes, share) = (Vec::new(), 0_usize, LABEL_MEMORY.share_of_read());
         if start_ms <= end_ms {
             for shard in 0..source.replicas.shards() {
                 match source.replicas.local(shard) {

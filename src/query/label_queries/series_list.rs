@@ -135,7 +135,7 @@ impl LabelLookup<'_> {
         let queue = Mutex::new(selected.into_iter());
         // A closure, because in the condition of `while let` the lock would be held until the shard is read.
         let next = || queue.lock().next();
-        let share = LABEL_MEMORY.share();
+        let share = LABEL_MEMORY.share_of_read();
         let memory = Mutex::new(share.lease());
         let hold = |bytes| hold_labels(&mut memory.lock(), bytes);
         let work = || {

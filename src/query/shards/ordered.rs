@@ -101,7 +101,7 @@ impl OrderedCursor {
         mut count: impl FnMut(usize) -> Result<(), E>,
     ) -> Result<OrderedCursor, E> {
         let ids = select_any_until(selectors, deadline, |selectors| union(shard, selectors, (start_ms, end_ms), deadline))??;
-        let mut memory = budget.share().lease();
+        let mut memory = budget.share_of_read().lease();
         let mut hold = |bytes: usize| -> Result<(), E> {
             deadline.check("collecting labels")?;
             hold_labels(&mut memory, bytes)?;
