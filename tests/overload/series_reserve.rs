@@ -201,8 +201,9 @@ async fn the_reserve_does_not_lift_the_limit_on_the_number_of_series() -> TestRe
     let cluster = Cluster::start_with(TERN, 1, &["--ingest-series-bytes-max", "8MiB", "--ingest-series-max", "425"]).await?;
     assert_eq!(import(&cluster, 2, series("filling", 900, 16_000)).await?, 400);
     let page = cluster.client(1).get("/metrics", &[]).await?.text();
-    let sizes = page.lines().filter(|line| line.starts_with("tern_storage_index_bytes{")).filter_map(|line| line.rsplit(' ').next());
-    let bytes = sizes.map(str::parse::<usize>).sum::<Result<usize, _>>()?;
+    let gauge = |name: &str| page.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<usize>().ok()).unwrap_or(0);
+    assert_eq!(gauge("tern_ingest_series_limit_bytes"), 8 << 20);
+    let bytes = gauge("tern_ingest_series_bytes");
     assert!((8192 << 10..8800 << 10).contains(&bytes), "{bytes} bytes are not in the reserve");
     assert_eq!(import(&cluster, 3, series("few", 1, 10)).await?, 400);
     cluster.finish()

@@ -55,6 +55,13 @@ async fn collect(app: &App) -> Page {
     app.alertmanager.write_metrics(&mut page);
     app.scraper.write_metrics(&mut page);
     page.gauge("tern_ingest_bytes_in_flight", "Bytes that write requests hold now.", app.writer.budget().used() as f64);
+    let (series_bytes, series_bytes_max) = (app.node.series_bytes(), app.settings.ingest.series_limits.series_bytes_max);
+    page.gauge("tern_ingest_series_bytes", "Memory of series, as it counts against ingest.series_bytes_max.", series_bytes as f64);
+    page.gauge(
+        "tern_ingest_series_limit_bytes",
+        "The setting ingest.series_bytes_max, with its default resolved.",
+        series_bytes_max as f64,
+    );
     page.gauge(
         "tern_query_bytes_in_flight",
         "Bytes of requests and of unsent answers that are held for clients now.",
