@@ -81,6 +81,11 @@ async fn a_deep_template_with_a_deep_query_with_a_deep_pattern_is_evaluated() ->
         let status = client.send_form("POST", path, &[("query", &query)]).await?.status;
         assert!(status < 500, "{path}: {status}");
     }
+    // This pattern is compiled at the bottom of the evaluation.
+    let innermost = format!("label_replace(x, 'b', '$1', 'a', '{pattern}')");
+    for (open, close) in [("abs(", ")"), ("topk(1, ", ")"), ("count_values('v', ", ")"), ("label_join(", ", 'c', '', 'a')"), ("-", "")] {
+        expect_status(&client.send_form("POST", "/api/v1/query", &[("query", &nested(246, open, &innermost, close))]).await?, 200);
+    }
     // The text of one template may nest less deeply than its evaluation.
     let call = |level: usize| format!("{{{{template \"t{level}\"}}}}");
     let define = |level: usize, body: &str| format!("{{{{define \"t{level}\"}}}}{body}{{{{end}}}}");
