@@ -19,7 +19,7 @@ fn long_token_bytes(json: &[u8]) -> usize {
 /// it skips.
 pub fn buffered_bytes_max(json: &[u8]) -> usize {
     let brackets = json.iter().filter(|byte| matches!(byte, b'[' | b'{')).count();
-    // The brackets are not copied further, so they weigh less.
+    // Callers count four copies. The list of brackets is not copied, but may have twice the capacity that it needs.
     long_token_bytes(json).max(brackets / 2)
 }
 

@@ -127,7 +127,7 @@ impl<'f, S: Sink> Feed<'f, S> {
         let mut fits = |bytes: usize| {
             let Some(rest) = left.checked_sub(bytes) else { return false };
             left = rest;
-            // The little that a scrape may have must not fail it.
+            // A scrape has a small fixed limit instead, so that its samples are not lost for its help texts.
             reserved = if S::IS_SCRAPE { Ok(()) } else { self.sink.reserve(bytes) };
             reserved.is_ok()
         };
