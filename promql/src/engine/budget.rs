@@ -7,8 +7,8 @@
 
 use std::cell::Cell;
 use std::cmp;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use model::heap::{self, ReadMemory};
@@ -58,6 +58,8 @@ pub struct Budget {
     kept_free: AtomicUsize,
     read_memory: ReadMemory,
     is_rule: bool,
+    /// See [`Self::may_add_to`].
+    failure: OnceLock<QueryError>,
 }
 
 /// The memory that a thread needs per step, regardless of the number of series: counts of samples, the column of the present series, its
@@ -70,8 +72,8 @@ pub fn check_buckets(histogram: &FloatHistogram) -> Result<(), QueryError> {
     const COMPUTED_BUCKETS_MAX: usize = 2 * BUCKETS_MAX;
     match histogram.positive_buckets.len() + histogram.negative_buckets.len() {
         ..=COMPUTED_BUCKETS_MAX => Ok(()),
-        buckets => Err(QueryError::execution(format!(
-            "a histogram would have {buckets} buckets, and at most {COMPUTED_BUCKETS_MAX} are allowed; add fewer histograms whose buckets differ"
+        _ => Err(QueryError::execution(format!(
+            "a histogram would have more than {COMPUTED_BUCKETS_MAX} buckets; add fewer histograms whose buckets differ"
         ))),
     }
 }
@@ -138,6 +140,7 @@ impl Budget {
             kept_free: AtomicUsize::new(0),
             read_memory: ReadMemory::default(),
             is_rule: false,
+            failure: OnceLock::new(),
         }
     }
 
@@ -188,7 +191,11 @@ impl Budget {
 
     /// Calls `compile` for a regular expression that is compiled during the evaluation, once the node has the memory and a core for that.
     pub fn compile<T>(&self, pattern: &str, compile: impl Fn() -> T) -> Result<T, QueryError> {
-        self.keep_free(compile_bytes_max(pattern))?;
+        self.keep_free(go_regex::parse_bytes_max(pattern))?;
+        // The estimate is far too high for most patterns, so it is reserved only until the next check, and fails no rule.
+        if !self.is_rule {
+            self.check_allocated_with(compile_bytes_max(pattern).max(self.kept_free.load(Ordering::Relaxed)))?;
+        }
         let compiled = compile_in_turn(pattern, || self.is_overdue(), compile);
         self.check()?;
         compiled.ok_or(QueryError::Canceled(EVALUATION))
@@ -225,7 +232,12 @@ impl Budget {
         self.check_time_in(EVALUATION)
     }
 
-    /// The same before a query begins.
+    /// Whether another histogram may be added to `total`. After false, every check fails.
+    pub fn may_add_to(&self, total: &FloatHistogram) -> bool {
+        check_buckets(total).map_err(|error| self.failure.set(error)).is_ok() && self.check_time().is_ok()
+    }
+
+    /// [`Self::check_time`] before a query begins.
     pub fn check_begin(&self) -> Result<(), QueryError> {
         self.check_time_in(EXECUTION)
     }
@@ -238,6 +250,9 @@ impl Budget {
     fn check_time_in(&self, phase: &'static str) -> Result<(), QueryError> {
         if self.cancel.as_ref().is_some_and(|cancel| cancel.load(Ordering::Relaxed)) {
             return Err(QueryError::Canceled(phase));
+        }
+        if let Some(error) = self.failure.get() {
+            return Err(error.clone());
         }
         let Some(deadline) = self.deadline else { return Ok(()) };
         let now = Instant::now();

@@ -110,7 +110,7 @@ fn a_computed_histogram_has_at_most_twice_the_buckets_of_a_stored_one() {
     let source = wide_histograms();
     let run = |query| Engine::default().instant(&source, &parse(query, ParserOptions::default()).unwrap(), 2000, &QueryOptions::default());
     for query in ["sum(h)", "avg(h)", "sum_over_time(h[1m])", "avg_over_time(h[1m])", r#"sum(h{n="0"}) + sum(h{n="1"}) - sum(h{n="2"})"#] {
-        assert!(run(query).is_err_and(|error| error.to_string().starts_with("a histogram would have 180000 buckets")), "{query}");
+        assert!(run(query).is_err_and(|error| error.to_string().starts_with("a histogram would have more than 131072 buckets")), "{query}");
     }
     run(r#"sum(h{n!="0"})"#).expect("two fit");
 }

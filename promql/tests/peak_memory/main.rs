@@ -199,3 +199,23 @@ fn columns_that_waited_for_their_turn_keep_no_copies_of_histograms() {
     let peak = peak_of(|| engine.range(&source, &query, 0, 49_000, 1000, &QueryOptions::default()).expect("fits"));
     assert!(peak <= PEAK_BYTES_MAX, "{peak} bytes");
 }
+
+#[test]
+fn a_sum_of_histograms_stops_when_it_has_too_many_buckets() {
+    let mut source = MemorySource::new().with_partitions(20);
+    for number in 0..40 {
+        let positive_spans = vec![Span { offset: 60_000 * number, length: 60_000 }];
+        let wide = FloatHistogram { schema: 8, count: 60_000.0, positive_spans, positive_buckets: vec![1.0; 60_000], ..Default::default() };
+        let wide = SampleValue::Histogram(wide.into());
+        source.push_sample(&Labels::from_pairs([("__name__", "long")]), number.into(), 0, wide.clone());
+        source.push_sample(&Labels::from_pairs([("__name__", "many"), ("x", &number.to_string())]), 0, 0, wide);
+    }
+    let engine = Engine::new(EngineOptions { threads_max: 1, ..EngineOptions::default() });
+    let breaches = ["sum_over_time(long[1m])", "avg_over_time(long[1m])", "increase(long[1m])", "sum(many)", "avg(many)"].map(|query| {
+        let expr = parse(query, ParserOptions::default()).expect("valid");
+        let run = || engine.instant(&source, &expr, 1000, &QueryOptions::default()).map(drop).expect_err(query);
+        let peak = peak_of(|| assert!(run().to_string().contains("buckets"), "{query}"));
+        (peak > 64 << 20).then(|| format!("{query}: {} MiB", peak >> 20))
+    });
+    assert!(breaches.iter().all(Option::is_none), "{breaches:?}");
+}

@@ -125,7 +125,7 @@ fn no_call_allocates_much_between_two_measurements() {
 
 /// What is allocated and freed between two checks is never measured, so it must be small or reserved.
 #[test]
-fn patterns_and_errors_take_little_more_than_was_reserved() {
+fn patterns_windows_and_errors_take_little_more_than_was_reserved() {
     thread_local!(static RESERVED: Cell<usize> = const { Cell::new(0) });
     heap::measure_with(measure);
     go_regex::set_search_cache_bytes_max(0);
@@ -138,9 +138,13 @@ fn patterns_and_errors_take_little_more_than_was_reserved() {
     let two = (0..100).fold(two, |inner, number| format!("label_join({inner}, 'l{number}', '', 'l')"));
     let run = move || {
         let engine = Engine::new(EngineOptions { threads_max: 1, ..EngineOptions::default() });
-        let breaches = searches.into_iter().chain([format!("vector(1) + ignoring (z) {two}")]).filter_map(|query| {
-            let (expr, source) = (parse(&query, ParserOptions::default()).expect("valid"), MemorySource::new());
-            let peak = allocator::peak_of(|| engine.instant(&source, &expr, 0, &options));
+        let (mut source, dense) = (MemorySource::new(), Labels::from_pairs([("__name__", "dense")]));
+        (-600_000..0).for_each(|time_ms| source.push(&dense, time_ms, -time_ms as f64));
+        let windows = ["max_over_time(", "ts_of_max_over_time(", "mad_over_time(", "quantile_over_time(0.5, "];
+        let windows = windows.map(|call| format!("{call}dense[1h])"));
+        let breaches = searches.into_iter().chain(windows).chain([format!("vector(1) + ignoring (z) {two}")]).filter_map(|query| {
+            let expr = parse(&query, ParserOptions::experimental()).expect("valid");
+            let peak = allocator::peak_of(|| engine.range(&source, &expr, 0, 5, 1, &options));
             let excess = peak.saturating_sub(RESERVED.take());
             (excess > 4 << 20).then(|| format!("{query:.60}: {} MiB", excess >> 20))
         });

@@ -4,7 +4,7 @@ use model::labels::Labels;
 use model::sample::SampleValue;
 use model::vectorized;
 
-use super::super::budget::{Ticker, check_buckets};
+use super::super::budget::Ticker;
 use super::super::column::{ABSENT, Column, SAMPLE_BYTES, is_absent};
 use super::super::error::QueryError;
 use super::super::functions::{HistogramMean, HistogramSum, quantile_of};
@@ -249,8 +249,8 @@ impl Accumulator {
                 notes.push(AnnotationKind::MixedFloatsHistogramsInAggregation, site.position);
                 column.set(step, None);
             } else if !total.is_incompatible() {
+                total.check_buckets()?;
                 let total = total.finish(site.position, notes);
-                total.iter().try_for_each(check_buckets)?;
                 column.set(step, total.map(|total| SampleValue::Histogram(total.into())));
             }
         }

@@ -2,6 +2,8 @@
 
 use model::histogram::{FloatHistogram, IncompatibleSchemas};
 
+use super::super::budget::check_buckets;
+use super::super::error::QueryError;
 use super::super::functions::{HistogramMean, HistogramSum};
 use super::super::notes::Notes;
 use crate::annotations::{AnnotationKind, excerpt};
@@ -18,6 +20,9 @@ pub enum HistogramTotal {
 impl HistogramTotal {
     /// Adds one more histogram of the metric `metric`.
     pub fn add(&mut self, histogram: &FloatHistogram, metric: &str, position: PositionRange, notes: &mut Notes) {
+        if self.check_buckets().is_err() {
+            return;
+        }
         let added = match self {
             HistogramTotal::Sum(sum) => sum.add(histogram),
             HistogramTotal::Mean(mean) => mean.add(histogram),
@@ -28,6 +33,13 @@ impl HistogramTotal {
 
     /// Merges the total of other series.
     pub fn merge(&mut self, other: HistogramTotal, position: PositionRange, notes: &mut Notes) {
+        if other.check_buckets().is_err() {
+            *self = other;
+            return;
+        }
+        if self.check_buckets().is_err() {
+            return;
+        }
         let merged = match (&mut *self, other) {
             (HistogramTotal::Sum(own), HistogramTotal::Sum(other)) => own.merge(other),
             (HistogramTotal::Mean(own), HistogramTotal::Mean(other)) => own.merge(other),
@@ -47,13 +59,22 @@ impl HistogramTotal {
         }
     }
 
+    fn running(&self) -> Option<&FloatHistogram> {
+        match self {
+            HistogramTotal::Sum(sum) => Some(sum.running()),
+            HistogramTotal::Mean(mean) => Some(mean.running()),
+            HistogramTotal::Incompatible => None,
+        }
+    }
+
     /// Without the compensation.
     pub fn size_in_samples(&self) -> usize {
-        match self {
-            HistogramTotal::Sum(sum) => sum.size_in_samples(),
-            HistogramTotal::Mean(mean) => mean.size_in_samples(),
-            HistogramTotal::Incompatible => 0,
-        }
+        self.running().map_or(0, FloatHistogram::size_in_samples)
+    }
+
+    /// Fails if it has too many buckets. Nothing is added to it then, so it must not be used.
+    pub fn check_buckets(&self) -> Result<(), QueryError> {
+        self.running().map_or(Ok(()), check_buckets)
     }
 
     pub fn is_incompatible(&self) -> bool {

@@ -148,7 +148,7 @@ impl Evaluator<'_> {
                             scratch.split = add_ends(&scratch.split);
                         }
                         smoothed_values(selector, &scratch.split, (grid, self.lookback_ms), column, subject, self.budget.ticker(), notes)?;
-                        // See `Subject::is_within_deadline`.
+                        // See `Subject::may_add_to`.
                         self.budget.check()?;
                     } else {
                         values_at_steps(selector, &scratch.buffer, grid, self.lookback_ms, column, notes);

@@ -60,8 +60,9 @@ impl HistogramSum {
         Ok(())
     }
 
-    pub fn size_in_samples(&self) -> usize {
-        self.sum.size_in_samples()
+    /// The sum so far, without the compensation.
+    pub fn running(&self) -> &FloatHistogram {
+        &self.sum
     }
 
     /// Merges the sum of other histograms.
@@ -124,8 +125,9 @@ impl HistogramMean {
         Ok(())
     }
 
-    pub fn size_in_samples(&self) -> usize {
-        self.sum_or_mean.size_in_samples()
+    /// The sum or mean so far, without the compensation.
+    pub fn running(&self) -> &FloatHistogram {
+        &self.sum_or_mean
     }
 
     fn make_incremental(&mut self, count: f64) {
@@ -225,7 +227,8 @@ impl Wire for Seen {
 /// `sum_over_time`. `histograms` has at least one.
 pub fn sum(histograms: &[Arc<FloatHistogram>], subject: Subject, notes: &mut Notes) -> Option<FloatHistogram> {
     let mut sum = HistogramSum::new(&histograms[0]);
-    let added = histograms[1..].iter().take_while(|_| subject.is_within_deadline()).try_for_each(|histogram| sum.add(histogram));
+    let added =
+        histograms[1..].iter().map_while(|next| subject.may_add_to(sum.running()).then(|| sum.add(next))).collect::<Result<(), _>>();
     let seen = sum.seen;
     finish(added.and_then(|()| sum.value()), seen, subject, notes)
 }
@@ -233,7 +236,8 @@ pub fn sum(histograms: &[Arc<FloatHistogram>], subject: Subject, notes: &mut Not
 /// `avg_over_time`. `histograms` has at least one.
 pub fn average(histograms: &[Arc<FloatHistogram>], subject: Subject, notes: &mut Notes) -> Option<FloatHistogram> {
     let mut mean = HistogramMean::new(&histograms[0]);
-    let added = histograms[1..].iter().take_while(|_| subject.is_within_deadline()).try_for_each(|histogram| mean.add(histogram));
+    let added =
+        histograms[1..].iter().map_while(|next| subject.may_add_to(mean.running()).then(|| mean.add(next))).collect::<Result<(), _>>();
     let seen = mean.seen;
     finish(added.and_then(|()| mean.value()), seen, subject, notes)
 }

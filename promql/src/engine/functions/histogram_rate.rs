@@ -117,7 +117,7 @@ fn add_lost_in_resets(
 
 /// Adds, and records any annotations. `None` if the two are incompatible, or the query is over.
 pub fn add(result: &mut FloatHistogram, other: &FloatHistogram, subject: Subject, notes: &mut Notes) -> Option<()> {
-    subject.is_within_deadline().then_some(())?;
+    subject.may_add_to(result).then_some(())?;
     note(result.add(other), HistogramOperation::Addition, subject, notes)
 }
 

@@ -113,6 +113,9 @@ impl<'a> RangeFunction<'a> {
         subject: Subject,
         notes: &mut Notes,
     ) -> Result<(), QueryError> {
+        if copies_samples(self.call.function) {
+            self.budget.keep_free(series.floats.times.len() * SAMPLE_BYTES)?;
+        }
         if series.histograms.times.is_empty() && self.evaluate_fast(series, windows, column, subject, notes)? {
             return Ok(());
         }
@@ -120,7 +123,7 @@ impl<'a> RangeFunction<'a> {
         let mut evaluate = |window: &Window, step: usize, notes: &mut Notes| {
             let value = self.evaluate_window(window, step, subject, notes)?;
             if !window.histograms.is_empty() {
-                // See `Subject::is_within_deadline`.
+                // See `Subject::may_add_to`.
                 self.budget.check()?;
             }
             // The sum of histograms with different buckets is larger than any of them.
@@ -371,6 +374,12 @@ fn rate_kind_of(function: Function) -> Option<RateKind> {
         Function::Delta => Some(RateKind::Delta),
         _ => None,
     }
+}
+
+/// Whether it sorts or queues the floats of a series, in up to [`SAMPLE_BYTES`] for each.
+fn copies_samples(function: Function) -> bool {
+    use Function::*;
+    matches!(function, MaxOverTime | MinOverTime | TsOfMaxOverTime | TsOfMinOverTime | QuantileOverTime | MadOverTime)
 }
 
 /// The value of every window that has samples.

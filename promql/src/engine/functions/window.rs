@@ -292,10 +292,10 @@ pub struct Subject<'a> {
 }
 
 impl Subject<'_> {
-    /// Whether the query may go on. Call it before each addition of histograms: the sum may grow with each, so one window can take hours.
-    /// Once it is false, the function may return any value, because its caller checks the deadline before using it.
-    pub fn is_within_deadline(&self) -> bool {
-        self.budget.check_time().is_ok()
+    /// Whether the query may go on. Call it before each addition of histograms: the sum may grow with each, so one window could take hours
+    /// and gigabytes. Once it is false, the function may return any value, because its caller checks the budget before using it.
+    pub fn may_add_to(&self, total: &FloatHistogram) -> bool {
+        self.budget.may_add_to(total)
     }
 
     pub fn metric(&self) -> String {
