@@ -10,7 +10,7 @@ use alerting::manager::config::integration::Settings;
 use alerting::manager::notification::{Notification, Size};
 use alerting::manager::receivers::exchange::{ReceiverResponse, Request, Step};
 use alerting::manager::receivers::mail::Mail;
-use alerting::manager::receivers::{bounded_step, step};
+use alerting::manager::receivers::{bounded_step, large_step};
 use alerting::manager::{AlertSource, Outcome};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -322,7 +322,7 @@ async fn next_step(notification: &Arc<Notification>, answers: &[ReceiverResponse
         match size {
             Size::Small => bounded(SMALL_RENDERING_BYTES).filter(|next| next.bytes() <= SMALL_BYTES),
             Size::Medium => bounded(MEDIUM_RENDERING_BYTES),
-            Size::Large => Some(step(&notification, &answers, &|file| files.read_text(file))),
+            Size::Large => Some(large_step(&notification, &answers, &|file| files.read_text(file), memory_kib_max() << 10)),
         }
     });
     // A template that panics would panic again, so it is not retried.

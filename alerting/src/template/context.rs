@@ -125,9 +125,9 @@ impl SharedBudget {
         SharedBudget { steps_left, bytes_left, smaller_bytes: None, is_exceeded: Cell::new(false) }
     }
 
-    /// The most that a message may take.
-    pub fn for_large_message() -> SharedBudget {
-        SharedBudget { bytes_left: Cell::new(LARGE_MESSAGE_BYTES), ..SharedBudget::for_groups(1) }
+    /// The most that a message may take: `bytes`, up to 256 MiB.
+    pub fn for_large_message(bytes: usize) -> SharedBudget {
+        SharedBudget { bytes_left: Cell::new(bytes.min(LARGE_MESSAGE_BYTES)), ..SharedBudget::for_groups(1) }
     }
 
     /// Unless it [is exceeded](Self::is_exceeded), the results are the same as with [`Self::for_large_message`].

@@ -5,7 +5,7 @@ use alerting::manager::api::{Parameters, Server, Write, read};
 use alerting::manager::config::Config;
 use alerting::manager::matcher::{all_match, matchers_json, parse_matchers};
 use alerting::manager::receivers::exchange::Step;
-use alerting::manager::receivers::{bounded_step, step};
+use alerting::manager::receivers::{bounded_step, large_step, step};
 use alerting::manager::{Batch, Sender};
 use model::labels::LabelSet;
 use proptest::prelude::*;
@@ -494,6 +494,13 @@ fn a_large_message_is_bounded_too() {
     let notification = notification("opsgenie_configs", "{api_key: k, tags: '{{ range 200000 }},{{ end }}'}", false);
     let next = step(&notification, &[], &|_| Err(String::new()));
     assert!(matches!(&next, Step::DefaultText(fault) if fault.contains("memory for one message")), "{next:?}");
+}
+
+#[test]
+fn a_large_message_is_smaller_on_a_small_node() {
+    let notification = notification("opsgenie_configs", "{api_key: k, tags: '{{ range 50000 }},{{ end }}'}", false);
+    let next = |bytes_max| large_step(&notification, &[], &|_| Err(String::new()), bytes_max);
+    assert!(matches!((next(16 << 20), next(256 << 20)), (Step::DefaultText(_), Step::Request(_))));
 }
 
 #[test]

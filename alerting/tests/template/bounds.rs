@@ -48,7 +48,7 @@ fn the_values_of_a_notification_take_limited_memory() {
     model::heap::measure_with(allocator::used);
     let (templates, chain) = (Templates::new(FunctionTable::notifications()), format!("(1{}) ", "|dict ``".repeat(47)));
     let text = format!("{{{{ $l := list }}}}{{{{ range 900 }}}}{{{{ $l = append $l (list {}) }}}}{{{{ end }}}}", chain.repeat(20));
-    for (budget, mib) in [(SharedBudget::for_large_message(), 32), (SharedBudget::for_smaller_message(8 << 20), 8)] {
+    for (budget, mib) in [(SharedBudget::for_large_message(usize::MAX), 32), (SharedBudget::for_smaller_message(8 << 20), 8)] {
         let expand = || templates.expand_within(&budget, "test", &text, &Value::default(), &Context::new(0, ""));
         let peak = peak_of(|| assert!(expand().is_err()));
         assert!(peak < (mib + 2) << 20, "{} MiB", peak >> 20);

@@ -48,7 +48,12 @@ type NewBudget<'a> = &'a dyn Fn() -> Rc<SharedBudget>;
 /// A message about thousands of alerts may be too large. It is then rendered for half of them, or a quarter, and reports how many are
 /// omitted. [`Step::DefaultText`] is returned at most once: never for a notification that already uses the default text.
 pub fn step(notification: &Notification, answers: &[ReceiverResponse], read_file: ReadFile) -> Step {
-    step_within(notification, answers, read_file, &|| Rc::new(SharedBudget::for_large_message()))
+    large_step(notification, answers, read_file, usize::MAX)
+}
+
+/// Like [`step`], on a node that has only `bytes_max` of memory for a message.
+pub fn large_step(notification: &Notification, answers: &[ReceiverResponse], read_file: ReadFile, bytes_max: usize) -> Step {
+    step_within(notification, answers, read_file, &|| Rc::new(SharedBudget::for_large_message(bytes_max)))
 }
 
 /// Like [`step`], but `None` if rendering needs more than `bytes_max` of memory.
