@@ -35,6 +35,14 @@ pub struct Committed {
     last_eval: LastEvalTime,
 }
 
+/// A state for the current rules of its group, with its memory.
+pub struct Loaded {
+    pub stored: StoredState,
+    pub memory: GroupMemory,
+    /// Whether the committed state is that of previous rules.
+    pub had_other_rules: bool,
+}
+
 /// Why a state is not loaded.
 pub enum LoadError {
     TooLarge(StateTooLarge),
@@ -89,7 +97,7 @@ impl Committed {
     }
 
     /// The state for the current rules of the group. No rule is evaluated meanwhile, so restoring series gets the time of one query.
-    pub async fn load(&self, evaluator: &Arc<Evaluator>, group: &Arc<RuleGroup>) -> Result<(StoredState, GroupMemory), LoadError> {
+    pub async fn load(&self, evaluator: &Arc<Evaluator>, group: &Arc<RuleGroup>) -> Result<Loaded, LoadError> {
         let mut restores_series = true;
         loop {
             let work = {
@@ -98,10 +106,10 @@ impl Committed {
             };
             let (mut stored, mut memory, rules) = work.await.map_err(|_| LoadError::Fault)?.map_err(LoadError::TooLarge)?;
             match rules {
-                StoredRules::New => return Ok((stored, memory)),
+                StoredRules::New => return Ok(Loaded { stored, memory, had_other_rules: true }),
                 StoredRules::Same => {
                     _ = timeout(query_timeout(&group.group), evaluator.restore_series(&group.group, &mut stored.state, &mut memory)).await;
-                    return Ok((stored, memory));
+                    return Ok(Loaded { stored, memory, had_other_rules: false });
                 }
                 StoredRules::Former(before, lease) => {
                     _ = timeout(query_timeout(&group.group), evaluator.restore_series(&before, &mut stored.state, &mut memory)).await;
@@ -110,7 +118,7 @@ impl Committed {
                     // The rules have other indexes now.
                     drop((memory, lease));
                     match GroupMemory::of_state(&evaluator.memory, &mut stored.state) {
-                        Ok(memory) => return Ok((stored, memory)),
+                        Ok(memory) => return Ok(Loaded { stored, memory, had_other_rules: true }),
                         Err(_) => restores_series = false,
                     }
                 }

@@ -26,7 +26,7 @@ use super::catalog::RuleGroup;
 use super::evaluation::Evaluator;
 use super::group_evaluation::{Changes, Context, GroupEvaluation, Outage, Rules};
 use super::keys::RuleGroupId;
-use super::loading::{Committed, LastEvalTime, LoadError, WRITE_INTERVAL_MS};
+use super::loading::{Committed, LastEvalTime, LoadError, Loaded, WRITE_INTERVAL_MS};
 use super::memory::GroupMemory;
 use super::metrics::GroupMetrics;
 use super::sending::{AlertSender, SLEEP_MAX, check_owner, resend_before_expiry};
@@ -65,6 +65,8 @@ struct Owner {
     written_ms: Option<i64>,
     /// A change to an alert is not committed yet.
     has_uncommitted_changes: bool,
+    /// The committed state holds the group's previous rules, which whoever reads it must parse.
+    has_committed_other_rules: bool,
     /// Whether iterations may have been missed.
     may_have_missed_iterations: bool,
     /// What ended the last attempt to evaluate an iteration.
@@ -99,6 +101,7 @@ pub async fn run_group(evaluator: Arc<Evaluator>, group: Arc<RuleGroup>, metrics
         began_ms: clock::now_ms(),
         written_ms: None,
         has_uncommitted_changes: false,
+        has_committed_other_rules: false,
         may_have_missed_iterations: true,
         outage: None,
         iteration_ms: 0,
@@ -128,8 +131,8 @@ impl Owner {
         }
         loop {
             match committed.load(&evaluator, &group).await {
-                Ok((stored, memory)) => {
-                    (self.stored, self.memory) = (stored, memory);
+                Ok(Loaded { stored, memory, had_other_rules }) => {
+                    (self.stored, self.memory, self.has_committed_other_rules) = (stored, memory, had_other_rules);
                     (self.began_ms, self.wrote) = (clock::now_ms(), Instant::now());
                     return Ok(());
                 }
@@ -188,6 +191,14 @@ impl Owner {
         };
         let begin_ms = aligned_start_ms(due.newest.unwrap_or_else(|| schedule.next(now_ms)), self.group.group.interval_ms);
         let Some(eval_ms) = due.newest.filter(|_| begin_ms <= now_ms) else {
+            if self.has_committed_other_rules && begin_ms - now_ms > WRITE_INTERVAL_MS {
+                self.stored.rule_seconds.clear();
+                match self.commit().await {
+                    Err(StoreError::Conflict(_)) => return Err(NotOwner),
+                    Err(StoreError::Refused(_)) => self.has_committed_other_rules = false,
+                    _ => {}
+                }
+            }
             let wait = Duration::from_millis((begin_ms - now_ms).unsigned_abs());
             tokio::time::sleep(wait.min(SLEEP_MAX)).await;
             return Ok(());
@@ -350,7 +361,7 @@ impl Owner {
         let (value, stored) = work.map_err(|error| StoreError::Conflict(error.to_string()))?;
         self.stored = stored;
         let value = value.map_err(|error| StoreError::Refused(error.to_string()))?;
-        self.commit_value(&value).await
+        self.commit_value(&value).await.inspect(|()| self.has_committed_other_rules = false)
     }
 
     async fn commit_value(&mut self, value: &[u8]) -> Result<(), StoreError> {
