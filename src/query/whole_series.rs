@@ -26,6 +26,7 @@ use crate::query::shards::local::select_until;
 use crate::query::shards::ordered::OrderedCursor;
 use crate::query::shards::remote::RemoteCursor;
 use crate::query::shards::source::ClusterSource;
+use crate::system::mutex::Mutex;
 
 /// Limit on selectors for a remote shard: every series that arrives is matched against them.
 const REMOTE_SELECTORS_MAX: usize = 100;
@@ -45,6 +46,19 @@ pub struct WholeSeries {
     /// See [`LARGE_BYTES`].
     turn: OnceLock<Permit<u64>>,
     memory: ReadMemory,
+    /// The bytes of each [`Held`], which add up to `memory`.
+    held: Mutex<[usize; 3]>,
+}
+
+/// What a read holds at the same time.
+#[derive(Clone, Copy)]
+pub enum Held {
+    /// Those of its largest selection so far, so that a backup is not refused for selecting as much again.
+    Labels,
+    /// The pieces of one series.
+    Pieces,
+    /// What it has collected for its response.
+    Response,
 }
 
 impl Runner {
@@ -59,13 +73,15 @@ impl Runner {
             admitted,
             turn: OnceLock::new(),
             memory: ReadMemory::default(),
+            held: Mutex::default(),
         })
     }
 }
 
 impl WholeSeries {
-    /// Reports the read's current memory use. A large read blocks until it gets a permit, and keeps it until the read is dropped.
-    pub fn hold(&self, bytes: usize, deadline: &QueryDeadline) -> Result<(), QueryFailure> {
+    /// Reports the current size of a `part`. A large read blocks until it gets a permit, and keeps it until the read is dropped.
+    pub fn hold(&self, part: Held, bytes: usize, deadline: &QueryDeadline) -> Result<(), QueryFailure> {
+        let Some(bytes) = grown_sum(&mut self.held.lock(), part, bytes) else { return Ok(()) };
         let mut waiting = pin!(self.admitted.large_reads.acquire(self.admitted.queue_id()));
         while bytes > LARGE_BYTES && self.turn.get().is_none() {
             deadline.check("waiting for other large reads of whole series")?;
@@ -74,7 +90,7 @@ impl WholeSeries {
                 None => std::thread::sleep(TURN_INTERVAL),
             }
         }
-        if self.memory.grow_to(bytes) { Ok(()) } else { Err(QueryFailure::Unavailable(ReadMemory::REFUSAL.to_owned())) }
+        if self.memory.resize(bytes) { Ok(()) } else { Err(QueryFailure::Unavailable(ReadMemory::REFUSAL.to_owned())) }
     }
 
     /// The series of any of the selectors that have samples between the two times, which are inclusive. Blocks.
@@ -94,7 +110,7 @@ impl WholeSeries {
                     Some(replica) => {
                         let count = |more: usize| {
                             bytes += more;
-                            self.hold(bytes, deadline)
+                            self.hold(Held::Labels, bytes, deadline)
                         };
                         let metrics = Arc::clone(&source.metrics);
                         let mut cursor = OrderedCursor::open_counted(replica, selectors, (start_ms, end_ms), deadline, metrics, count)?;
@@ -131,6 +147,13 @@ impl WholeSeries {
         let cursor = RemoteCursor::open_by_labels(&source.peers, &source.runtime, deadline, selection, sets, self.only_newest, memory);
         Ok(Some(Cursor::Remote(cursor, several.to_vec(), deadline.clone())))
     }
+}
+
+/// Sets the size of a `part`. Returns the sum of all parts if that has grown.
+fn grown_sum(held: &mut [usize; 3], part: Held, bytes: usize) -> Option<usize> {
+    let before = held[part as usize];
+    held[part as usize] = if matches!(part, Held::Labels) { bytes.max(before) } else { bytes };
+    (bytes > before).then(|| held.iter().sum())
 }
 
 /// The selected series of one shard, by labels.
@@ -196,6 +219,7 @@ impl SeriesStream {
 
     /// All pieces of the next series. Fails if they take more than `bytes_max`.
     pub fn next_pieces(&mut self, read: &WholeSeries, bytes_max: usize) -> Result<Option<Vec<StoredSeries>>, QueryFailure> {
+        read.hold(Held::Pieces, 0, &self.deadline)?;
         let Some(first) = self.next()? else { return Ok(None) };
         let (mut bytes, mut later) = (first.bytes(), Vec::new());
         while self.continues(&first) {
@@ -205,7 +229,7 @@ impl SeriesStream {
                     "{labels} takes more than {bytes_max} bytes in this range; ask for a shorter one"
                 )));
             }
-            read.hold(bytes, &self.deadline)?;
+            read.hold(Held::Pieces, bytes, &self.deadline)?;
             let piece = self.advance(0)?;
             bytes += piece.bytes();
             later.push(piece);
@@ -226,5 +250,18 @@ impl SeriesStream {
             Some(next) => Ok(std::mem::replace(series, next)),
             None => Ok(self.heads.swap_remove(position).0),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parts_of_a_read_add_up_also_below_an_earlier_peak() {
+        let mut held = [0; 3];
+        let steps =
+            [(Held::Labels, 5), (Held::Pieces, 240), (Held::Pieces, 0), (Held::Response, 230), (Held::Labels, 1), (Held::Pieces, 9)];
+        assert_eq!(steps.map(|(part, bytes)| grown_sum(&mut held, part, bytes)), [Some(5), Some(245), None, Some(235), None, Some(244)]);
     }
 }

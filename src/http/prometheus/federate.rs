@@ -22,7 +22,7 @@ use crate::http::params::Params;
 use crate::http::request;
 use crate::http::transport::answer::{self, AnswerWriter};
 use crate::query::failure::QueryFailure;
-use crate::query::whole_series::SeriesStream;
+use crate::query::whole_series::{Held, SeriesStream};
 
 pub async fn federate(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, params: Params) -> Result<Response, PlainFailure> {
     let mut selectors = request::any_selectors(&app, &params)?;
@@ -46,7 +46,7 @@ pub async fn federate(State(app): State<Arc<App>>, read: Read, headers: HeaderMa
         let mut selected = series.select(&selectors, start_ms, now_ms, &out.deadline)?;
         let deadline = out.deadline.clone();
         let last_pieces = std::iter::from_fn(move || next_last_piece(&mut selected).transpose());
-        let mut samples = newest(last_pieces, &settings, bytes_max, |bytes| series.hold(bytes, &deadline))?;
+        let mut samples = newest(last_pieces, &settings, bytes_max, |bytes| series.hold(Held::Response, bytes, &deadline))?;
         sort_by_family(&mut samples);
         write(out, &samples, format)
     });

@@ -24,7 +24,7 @@ use crate::http::transport::answer;
 use crate::http::transport::body::Received;
 use crate::http::transport::encoding::Encoding;
 use crate::query::admission::{Cancel, QueryDeadline};
-use crate::query::whole_series::WholeSeries;
+use crate::query::whole_series::{Held, WholeSeries};
 use crate::system::blocking::spawn_blocking;
 
 /// The queries of a request, and the matchers that are enforced on each.
@@ -106,7 +106,7 @@ fn collect_samples(series: &WholeSeries, selections: &Selections, deadline: &Que
         let mut selected = series.select(&selections.selectors(query), query.start_ms, query.end_ms, deadline)?;
         while let Some(pieces) = selected.next_pieces(series, settings.answer_bytes)? {
             answer.add_pieces(pieces, &settings.external_labels).map_err(too_large)?;
-            series.hold(answer.packed_bytes(), deadline)?;
+            series.hold(Held::Response, answer.packed_bytes(), deadline)?;
         }
     }
     Ok(answer)

@@ -144,10 +144,9 @@ impl LabelLookup<'_> {
                 self.check()?;
                 match here {
                     Some((replica, ids)) => {
-                        for ids in ids.chunks(SERIES_AT_ONCE) {
-                            self.check()?;
-                            let table = replica.label_table(ids);
+                        for table in ids.chunks(SERIES_AT_ONCE).flat_map(|ids| replica.label_tables(ids)) {
                             hold(COPIES * table.bytes())?;
+                            self.check()?;
                             tables.push(table);
                         }
                     }

@@ -103,13 +103,14 @@ impl OrderedCursor {
         let ids = select_any_until(selectors, deadline, |selectors| union(shard, selectors, (start_ms, end_ms), deadline))??;
         let mut memory = budget.share_of_read().lease();
         let mut hold = |bytes: usize| -> Result<(), E> {
-            deadline.check("collecting labels")?;
+            // First, because the check of the deadline may sleep.
             hold_labels(&mut memory, bytes)?;
+            deadline.check("collecting labels")?;
             count(bytes)
         };
         // For `waiting`.
         hold(ids.len() * size_of::<u32>())?;
-        let selected = LabelTable::join(ids.chunks(LABELS_AT_ONCE).map(|ids| shard.label_table(ids)), hold)?;
+        let selected = LabelTable::join(ids.chunks(LABELS_AT_ONCE).flat_map(|ids| shard.label_tables(ids)), hold)?;
         let mut waiting: Vec<u32> = (0..selected.ids.len() as u32).collect();
         deadline.sort(&mut waiting, |left, right| selected.compare(*left as usize, *right as usize))?;
         let mut reader = shard.reader().with_rollups(Resolution::FiveMinutes).without_neighbours();
@@ -378,6 +379,28 @@ mod tests {
         assert_eq!(budget.used(), bytes);
         drop(first);
         assert!(open().is_ok());
+    }
+
+    #[test]
+    fn the_labels_of_wide_series_are_counted_in_small_parts() {
+        let engine = Engine::open_in_memory(&MemoryDisk::new(), EngineOptions::default()).unwrap();
+        engine.set_hash_key(HashKey([7; 16])).unwrap();
+        let (shard, time_ms, mut samples) = (engine.open_shard(0).unwrap(), 20_029 * DAY_MS, BatchBuilder::new(ConflictPolicy::Reject));
+        let names = Vec::from_iter((0..200).map(|number| format!("l{number}")));
+        for value in (0..600).map(|number| number.to_string()) {
+            let (mut pairs, mut labels) = (Vec::from_iter(names.iter().map(|name| (name.as_str(), value.as_str()))), Vec::new());
+            pairs.push(("__name__", "wide"));
+            storage::labels::canonicalize(&mut pairs, &mut labels).unwrap();
+            samples.push_new(&labels, time_ms, 1.0);
+        }
+        shard.apply(1, &batch::join(&[samples.encode().into()])).unwrap();
+        let (deadline, mut largest) = (QueryDeadline::at(Instant::now() + Duration::from_secs(600)), 0);
+        let count = |bytes: usize| {
+            largest = largest.max(bytes);
+            Ok::<(), SourceError>(())
+        };
+        let cursor = OrderedCursor::open_counted(&shard, &[Vec::new()], (time_ms, time_ms), &deadline, Arc::default(), count).unwrap();
+        assert!(cursor.waiting.len() == 600 && largest < 2 << 20, "{largest} bytes at once");
     }
 
     #[test]

@@ -26,12 +26,15 @@ pub struct LabelTable {
 }
 
 impl LabelTable {
-    /// Series that do not exist are left out. Calls `lock` anew for every few series.
-    pub(crate) fn of<I: Deref<Target = Index>>(lock: impl Fn() -> I, series: &[SeriesId]) -> Self {
+    /// Takes series from the front of `series`, until the table has a few megabytes. Series that do not exist are left out. Calls `lock`
+    /// anew for every few series.
+    pub(crate) fn take<I: Deref<Target = Index>>(lock: impl Fn() -> I, series: &mut &[SeriesId]) -> Self {
         const LABELS_AT_ONCE: usize = 16_384;
-        with_stable_ids(lock, |lock| {
+        const DISTINCT_LABELS_MAX: usize = 32_768;
+        const LABELS_MAX: usize = 1 << 19;
+        let (table, rest) = with_stable_ids(lock, |lock| {
             let (mut table, mut known, mut rest) = (Self::default(), HashMap::new(), series.iter());
-            while rest.len() > 0 {
+            while rest.len() > 0 && table.labels.len() < DISTINCT_LABELS_MAX && table.places.len() < LABELS_MAX {
                 let (index, until) = (lock()?, table.places.len() + LABELS_AT_ONCE);
                 while table.places.len() < until
                     && let Some(&id) = rest.next()
@@ -39,8 +42,10 @@ impl LabelTable {
                     table.push(&index, id, &mut known);
                 }
             }
-            Some(table)
-        })
+            Some((table, rest.as_slice()))
+        });
+        *series = rest;
+        table
     }
 
     /// Adds a series if it exists. `known` has the position of each pair in `labels`.

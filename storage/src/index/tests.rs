@@ -437,7 +437,7 @@ fn the_index_may_be_rebuilt_between_two_steps() {
         assert_eq!((values(None, usize::MAX), values(None, 3000)), (pods(0..5000), pods(0..3000)));
         assert_eq!((values(few(), usize::MAX), values(few(), 5)), (pods(10..2400), pods(10..15)));
         assert_eq!(texts(&Index::label_names(lock(), None, i64::MIN, i64::MAX, 8990)), pods(10..9000));
-        let table = LabelTable::of(lock(), &Vec::from_iter(10..9000));
+        let table = LabelTable::take(lock(), &mut &Vec::from_iter(10..9000)[..]);
         assert!((0..table.ids.len()).map(|at| Some(table.labels_at(at))).eq((10..9000).map(|id| indexes[0].labels(id))));
         let counts = Index::label_value_counts(lock(), "pod", few(), i64::MIN, i64::MAX);
         assert_eq!(counts, Vec::from_iter(pods(10..2400).into_iter().map(|pod| (Arc::from(pod), 2))));

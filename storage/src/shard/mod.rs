@@ -191,10 +191,10 @@ impl Shard {
         Some(take(&mut self.state().series.index().labels_iter(series)?))
     }
 
-    /// The labels of many series, with each distinct label stored once; series that do not exist are left out.
-    pub fn label_table(&self, series: &[SeriesId]) -> LabelTable {
+    /// The labels of many series, in tables of a few megabytes at most; series that do not exist are left out.
+    pub fn label_tables(&self, mut series: &[SeriesId]) -> impl Iterator<Item = LabelTable> {
         let state = self.state();
-        LabelTable::of(|| state.series.index(), series)
+        std::iter::from_fn(move || (!series.is_empty()).then(|| LabelTable::take(|| state.series.index(), &mut series)))
     }
 
     /// The first `limit` names of labels of the series that pass all matchers (of all series without any), sorted.

@@ -430,7 +430,7 @@ fn a_rebuild_of_the_index_copies_no_texts_and_counts_those_that_a_reader_keeps()
         builder.push_new(&canonical, FIRST_DAY * DAY_MS, 1.0);
     }
     world.apply(builder);
-    let of_reader = world.shard.label_table(&Vec::from_iter(0..1000));
+    let of_reader = Vec::from_iter(world.shard.label_tables(&Vec::from_iter(0..1000)));
     let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
     let matchers = vec![model::matcher::Matcher::equal("__name__", "deleted")];
     builder.push_deletion(&tern_storage::Deletion { matchers, start_ms: 0, end_ms: (FIRST_DAY + 1) * DAY_MS });
