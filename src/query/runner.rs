@@ -304,14 +304,15 @@ impl Runner {
             source.series_bytes_max = if is_inline { INLINE_SERIES_BYTES_MAX } else { usize::MAX };
             source.deadline.at = until;
             let (expression, options) = (&work.query.expression, QueryOptions { deadline: Some(until), ..options.clone() });
+            let may_hold = |bytes| options.is_rule || work.admitted.memory.grow_to(bytes);
             let output = match times {
                 Times::At(time_ms) => engine.instant(&source, expression, time_ms, &options)?,
                 Times::Range { start_ms, end_ms, step_ms } => {
-                    split::evaluate_range(engine, &source, expression, (start_ms, end_ms, step_ms), &options)?
+                    split::evaluate_range(engine, &source, expression, (start_ms, end_ms, step_ms), &options, may_hold)?
                 }
             };
             // A slow client keeps the result alive.
-            let fits = options.is_rule || work.admitted.memory.grow_to(split::value_bytes(&output.value));
+            let fits = may_hold(split::value_bytes(&output.value));
             if fits { Ok(output) } else { Err(QueryFailure::Unavailable(ReadMemory::REFUSAL.to_owned())) }
         };
         self.inline.run(name, client, may_be_inline, deadline, attempt).await

@@ -5,6 +5,7 @@
 //! evaluated as a whole. That includes every query whose series could lose the labels that distinguish them: like Prometheus, the engine
 //! checks for such duplicates across all steps of a range.
 
+use model::heap::ReadMemory;
 use model::labels::{Labels, METRIC_NAME};
 use model::matcher::MatchOp;
 use model::sample::SampleValue;
@@ -12,7 +13,7 @@ use promql::ast::{Expr, Extension, TimeSpan, VectorSelector};
 use promql::engine::{Engine, EngineOptions, QueryError, QueryOptions, QueryOutput};
 use promql::function_signatures::Function;
 use promql::operator::{AggregateOp, BinaryOp};
-use promql::source::Source;
+use promql::source::{Source, SourceError};
 use promql::value::{Sample, Series, Value};
 
 /// Approximate memory of a series and of a point in a result.
@@ -20,13 +21,15 @@ const SERIES_BYTES: usize = 256;
 const POINT_BYTES: usize = 16;
 
 /// Evaluates all steps from `start_ms` to `end_ms`, in halves and halves of those if memory requires it. `TooMuchMemory` means that a
-/// single step, or the result itself, exceeds the engine's limit.
+/// single step, or the result itself, exceeds the engine's limit. The engine counts only one part against the node's memory, so after
+/// each, `may_hold` gets the bytes of the result so far.
 pub fn evaluate_range(
     engine: &Engine,
     source: &dyn Source,
     expression: &Expr,
     (start_ms, end_ms, step_ms): (i64, i64, i64),
     options: &QueryOptions,
+    may_hold: impl Fn(usize) -> bool,
 ) -> Result<QueryOutput, QueryError> {
     let mut output: Option<QueryOutput> = None;
     // A stack of the remaining ranges, with the earliest on top.
@@ -34,6 +37,9 @@ pub fn evaluate_range(
     let (mut phase, mut result_bytes) = ("", 0);
     let bytes_max = engine.options().memory_bytes_max;
     while let Some((start_ms, end_ms)) = ranges.pop() {
+        if !may_hold(result_bytes) {
+            return Err(SourceError::Unavailable(ReadMemory::REFUSAL.to_owned()).into());
+        }
         // The result so far counts too. A quarter is always left, so that the last parts are not tiny.
         let memory_bytes_max = (bytes_max - result_bytes).max(bytes_max / 4);
         let part = Engine::new(EngineOptions { memory_bytes_max, ..engine.options().clone() })
@@ -174,7 +180,24 @@ fn outer_unions(expression: &Expr) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use promql::memory_source::MemorySource;
+
     use super::*;
+
+    #[test]
+    fn the_result_so_far_must_fit_the_node_before_each_further_part() {
+        let mut source = MemorySource::new();
+        for (name, number) in (0..200).flat_map(|number| [("a", number), ("b", number)]) {
+            source.push(&Labels::from_pairs([("__name__", name), ("n", &number.to_string())]), 0, 1.0);
+        }
+        let engine = Engine::new(EngineOptions { memory_bytes_max: 1 << 20, ..EngineOptions::default() });
+        let expression = promql::parse("sum(a + b)", Default::default()).expect("valid");
+        let evaluate = |bytes_max: usize| {
+            evaluate_range(&engine, &source, &expression, (0, 9_999, 1), &QueryOptions::default(), |bytes| bytes <= bytes_max)
+        };
+        assert!(evaluate(1 << 20).is_ok());
+        assert!(evaluate(50_000).is_err_and(|error| error.to_string().contains("memory_limit")));
+    }
 
     #[test]
     fn what_depends_on_other_steps_is_refused() {

@@ -217,9 +217,8 @@ impl SeriesStream {
         self.heads.first().is_some_and(|(next, _)| next.labels == series.labels)
     }
 
-    /// All pieces of the next series. Fails if they take more than `bytes_max`.
+    /// All pieces of the next series, which count as [`Held::Pieces`] of `read`. Fails if they take more than `bytes_max`.
     pub fn next_pieces(&mut self, read: &WholeSeries, bytes_max: usize) -> Result<Option<Vec<StoredSeries>>, QueryFailure> {
-        read.hold(Held::Pieces, 0, &self.deadline)?;
         let Some(first) = self.next()? else { return Ok(None) };
         let (mut bytes, mut later) = (first.bytes(), Vec::new());
         while self.continues(&first) {

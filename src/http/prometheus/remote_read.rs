@@ -106,6 +106,7 @@ fn collect_samples(series: &WholeSeries, selections: &Selections, deadline: &Que
         let mut selected = series.select(&selections.selectors(query), query.start_ms, query.end_ms, deadline)?;
         while let Some(pieces) = selected.next_pieces(series, settings.answer_bytes)? {
             answer.add_pieces(pieces, &settings.external_labels).map_err(too_large)?;
+            series.hold(Held::Pieces, 0, deadline)?;
             series.hold(Held::Response, answer.packed_bytes(), deadline)?;
         }
     }

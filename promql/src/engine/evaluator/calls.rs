@@ -197,7 +197,11 @@ impl<'a> Evaluator<'a> {
     }
 
     fn nameless(&self, mut columns: Vec<Column>) -> Result<Vector<'a>, QueryError> {
-        columns.iter_mut().for_each(|column| self.drop_name(column));
+        for column in &mut columns {
+            // That copies its labels.
+            self.drop_name(column);
+            self.budget.check_work(column.labels.len())?;
+        }
         self.charged(same_labels::merge(columns)?)
     }
 }
