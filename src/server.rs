@@ -423,6 +423,7 @@ fn raft_settings(settings: &Settings, files: OpenFiles) -> raft::Settings {
         balance_interval: raft.balance_after,
         consistency_check_interval: raft.consistency_check_interval,
         seal_bytes: storage.head_bytes as u64,
+        seal_samples_of_one_series: memory_limiter::capped(8_000_000, 16 * 32) as u64,
         seal_interval: storage.head_age,
         seal_log_bytes: (storage.log_bytes as u64).min(log_part.saturating_mul(4)),
         shards_per_node: settings.cluster.shards_per_node,

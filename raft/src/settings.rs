@@ -48,8 +48,10 @@ pub struct Settings {
 
     /// The head of a shard is sealed to disk when it holds this many samples,
     pub seal_samples: u64,
-    /// provided that one series has that many, or each this many on average: a seal costs by series, however few samples each has;
+    /// provided that each series has this many on average: a seal costs by series, however few samples each has;
     pub seal_samples_per_series: u64,
+    /// or when one series has this many, which a seal decodes at once, into 16 bytes each;
+    pub seal_samples_of_one_series: u64,
     /// or this many bytes (up to four times as many, if there are millions of series),
     pub seal_bytes: u64,
     /// or when the log that a restart would have to replay has grown to this many bytes,
@@ -121,6 +123,7 @@ impl Default for Settings {
             log_batch_bytes_max: 16 << 20,
             seal_samples: 8_000_000,
             seal_samples_per_series: 60,
+            seal_samples_of_one_series: 8_000_000,
             seal_bytes: 256 << 20,
             head_step_bytes_min: 64 << 20,
             seal_log_bytes: 1 << 30,
@@ -187,12 +190,12 @@ impl Settings {
     }
 
     fn memory_excess(&self, shard: &storage::Shard, is_scarce: bool) -> Option<(u64, u64)> {
-        /// So many samples of one series are a step too. They can be tiny in the head, but a seal decodes them all at once.
-        const STEP_SAMPLES: u64 = 16 << 20;
-        let samples = shard.head_longest_series().saturating_sub(self.seal_samples);
+        // So many samples of one series are a step too. They can be tiny in the head, but a seal decodes them all at once.
+        let step_samples = 2 * self.seal_samples_of_one_series;
+        let samples = shard.head_longest_series().saturating_sub(self.seal_samples_of_one_series);
         // The limit reads the index, which costs a lock.
         let limit = (shard.head_bytes() > self.seal_bytes || samples > 0).then(|| self.seal_bytes_of(shard, is_scarce))?;
         let step = limit.max(self.head_step_bytes_min);
-        Some((shard.head_bytes().saturating_sub(limit).max(samples.saturating_mul(step) / STEP_SAMPLES), step))
+        Some((shard.head_bytes().saturating_sub(limit).max(samples.saturating_mul(step) / step_samples), step))
     }
 }

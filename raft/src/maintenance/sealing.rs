@@ -189,7 +189,7 @@ fn is_due(context: &NodeContext, group: &Group, history: &History) -> bool {
             let has_paused = history.grown.0.elapsed() >= settings.quiet_time;
             let is_backfill = log_bytes >= BACKFILL_LOG_BYTES && shard.head_samples() >= shard.series_count() * BACKFILL_SERIES_SAMPLES;
             let is_full = shard.head_samples() >= samples_max(settings, shard.series_count());
-            let has_long_series = shard.head_longest_series() >= settings.seal_samples;
+            let has_long_series = shard.head_longest_series() >= settings.seal_samples_of_one_series;
             let takes_much_disk = settings.disk_excess(&shard).is_some();
             is_full
                 || has_long_series
