@@ -1,9 +1,12 @@
 //! The client that a request is accounted to.
 
 use std::fmt;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::net::IpAddr;
 use std::sync::Arc;
+
+/// The low bits of a queue's id name its client.
+const ID_BITS: u32 = 48;
 
 /// The unit of fairness. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -24,8 +27,22 @@ impl Client {
 
     /// Equal on every node, so that another node can queue work by client too.
     pub fn id(&self) -> u64 {
-        BuildHasherDefault::<DefaultHasher>::new().hash_one(self)
+        Client::id_in(hash(self))
     }
+
+    /// Like [`Self::id`], but different for each `queue`.
+    pub fn queue_id(&self, queue: impl Hash) -> u64 {
+        self.id() | hash(queue) << ID_BITS
+    }
+
+    /// The [`Self::id`] of the client that has this [`Self::queue_id`].
+    pub fn id_in(queue_id: u64) -> u64 {
+        queue_id % (1 << ID_BITS)
+    }
+}
+
+fn hash(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
 }
 
 impl fmt::Display for Client {

@@ -1,6 +1,5 @@
 //! Admission control for reads: before a read is parsed, it gets a slot and a deadline.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -75,7 +74,7 @@ pub struct Admitted {
     slot: Arc<Slot>,
     /// See [`Self::watch_release`].
     watched: Option<Arc<oneshot::Sender<()>>>,
-    /// [`Admission::name`].
+    /// [`Admission::name`], or see [`Self::in_queue`].
     queue: &'static str,
     /// Permits to hold much memory, by [`Self::queue_id`]. Each [`Admission`] has its own, so that no read waits for those of another queue.
     pub large_reads: Arc<FairSemaphore<u64>>,
@@ -210,7 +209,12 @@ impl Admitted {
 
     /// Equal for reads of the same client and kind through any node, so that another node can queue their work by client too.
     pub fn queue_id(&self) -> u64 {
-        BuildHasherDefault::<DefaultHasher>::new().hash_one((self.queue, self.client()))
+        self.client().queue_id(self.queue)
+    }
+
+    /// For a read that other nodes queue apart from the others of its [`Admission`].
+    pub fn in_queue(self, queue: &'static str) -> Admitted {
+        Admitted { queue, ..self }
     }
 
     /// The deadline of the read.
@@ -386,6 +390,7 @@ mod tests {
         assert_eq!(id(0, 1).await, id(1, 1).await);
         assert_ne!(id(0, 1).await, id(0, 2).await);
         assert_ne!(id(0, 1).await, id(2, 1).await);
+        assert_eq!([id(0, 1).await, id(2, 1).await].map(Client::id_in), [Client::numbered(1).id(); 2], "it has one share of the memory");
     }
 
     #[tokio::test]

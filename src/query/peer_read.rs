@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
-use crate::fairness::FairSemaphore;
+use crate::fairness::{Client, FairSemaphore};
 use crate::query::admission::{Cancel, QueryDeadline};
 use crate::query::shards::remote::status;
 use crate::system::blocking::{spawn_blocking, spawn_for_peer};
@@ -72,7 +72,7 @@ impl PeerRead {
         };
         let busy = || Status::unavailable("too many queries are waiting (query.concurrency)");
         let (slot, deadline) = (slot.map_err(|_| busy())?, self.deadline.clone());
-        let job = spawn_for_peer(self.client, move || {
+        let job = spawn_for_peer(Client::id_in(self.client), move || {
             let _slot = slot;
             deadline.check("reading for another node").map_err(status)?;
             work()

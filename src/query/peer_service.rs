@@ -23,7 +23,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::config::QuerySettings;
-use crate::fairness::{FairSemaphore, Permit};
+use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::ingest::dry_run::DryRuns;
 use crate::ingest::series_limit::SeriesLimits;
 use crate::large_calls::{LargeCalls, holding, large_answer};
@@ -285,7 +285,7 @@ where
     F: FnOnce(&mpsc::Sender<Result<T, Status>>) -> Result<(), Status> + Send + 'static,
 {
     let (sender, receiver) = mpsc::channel(FRAMES_WAITING);
-    spawn_for_peer(read.client, move || {
+    spawn_for_peer(Client::id_in(read.client), move || {
         if let Err(status) = send(&sender) {
             let _ = sender.blocking_send(Err(status));
         }

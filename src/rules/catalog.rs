@@ -141,10 +141,10 @@ impl Catalog {
         Ok(RuleGroup { id: id.clone(), version, definition, text, bytes, group, native, error: None })
     }
 
-    /// Parses the definition that is saved in a group's state. That can take a hundred megabytes, so it waits for other such calls.
+    /// Parses the definition that is saved in a group's state. A long one can take a hundred megabytes, and waits for other long ones.
     pub fn group_of_state(&self, id: &RuleGroupId, definition: &str) -> Result<Group, String> {
         static PARSING: Mutex<()> = Mutex::new(());
-        let _turn = PARSING.lock();
+        let _turn = (definition.len() > 256 << 10).then(|| PARSING.lock());
         let definition = read_group(definition, &self.options()).map_err(join_problems)?;
         Group::new(&id.namespace, &definition, &self.defaults)
     }

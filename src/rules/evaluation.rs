@@ -339,15 +339,18 @@ impl Evaluator {
         // Before the slot, so that no slot is held during an election.
         let pass = || self.barrier.pass(&self.queries, since, Instant::now() + timeout);
         let (replicas, passed) = (pass().await?, Instant::now());
+        let key = xxh3_64(text.as_bytes());
         let prepare = async || -> Result<_, QueryFailure> {
             let (admitted, is_recent) = (self.admission.enter(&Client::Node).await?, passed.elapsed() < BARRIER_AGE_MAX);
+            // Else quick rules would wait behind them for the slots of other nodes.
+            let admitted = if self.query_slots.is_slow(key) { admitted.in_queue("slow rules") } else { admitted };
             Ok((admitted, if is_recent { replicas.clone() } else { pass().await? }))
         };
         let run = async |prepared: Result<_, QueryFailure>, deadline: tokio::time::Instant| {
             let (admitted, replicas) = prepared?;
             Ok(self.queries.run_over(query(deadline.into_std()), admitted, replicas).await?.output.value)
         };
-        let answer = self.query_slots.run((xxh3_64(text.as_bytes()), flows), timeout, prepare, run).await;
+        let answer = self.query_slots.run((key, flows), timeout, prepare, run).await;
         answer.unwrap_or_else(|| Err(QueryFailure::Timeout("query timed out in query queue".to_owned())))
     }
 

@@ -130,6 +130,11 @@ impl Slots {
         }
     }
 
+    /// Whether the work of this `key` has last taken over [`SLOW`].
+    pub fn is_slow(&self, key: u64) -> bool {
+        self.history.lock().get(&key).is_some_and(|history| history.level >= SLOW_LEVEL)
+    }
+
     fn remember(&self, key: u64, level: usize, timeouts: u32) {
         let mut history = self.history.lock();
         if history.len() >= REMEMBERED_MAX {
@@ -211,7 +216,7 @@ mod tests {
     async fn work_is_not_started_again_while_slots_are_free() {
         let (slots, starts) = (Slots::for_queries(1), Cell::new(0));
         slots.run((0, &mut Flows::default()), MINUTE, async || starts.update(|starts| starts + 1), |(), _| sleep(2 * SLOW)).await;
-        assert_eq!(starts.get(), 1);
+        assert_eq!((starts.get(), slots.is_slow(0), slots.is_slow(1)), (1, true, false));
     }
 
     #[tokio::test(start_paused = true)]
