@@ -85,6 +85,19 @@ struct Work {
     _active: Entry,
 }
 
+impl Work {
+    /// Whether the node has room for a result of `bytes`. Those of rules count in their groups.
+    fn may_hold(&self, bytes: usize) -> bool {
+        !self.admitted.client().is_remote() || self.admitted.memory.grow_to(bytes)
+    }
+
+    /// Counts a result, which a slow client keeps alive.
+    fn hold(&self, output: QueryOutput) -> Result<QueryOutput, QueryFailure> {
+        let fits = self.may_hold(split::value_bytes(&output.value));
+        if fits { Ok(output) } else { Err(QueryFailure::Unavailable(ReadMemory::REFUSAL.to_owned())) }
+    }
+}
+
 /// The default step of subqueries; it changes with the configuration.
 pub type SubqueryStep = Box<dyn Fn() -> Duration + Send + Sync>;
 
@@ -246,7 +259,10 @@ impl Runner {
         let evaluated = start.elapsed() - barrier;
         self.metrics.query.evaluate.observe(evaluated);
         let output = match lookup {
-            Some(lookup) => self.complete(&work, lookup, output?, evaluated).await?,
+            Some(lookup) => {
+                let output = self.complete(&work, lookup, output?, evaluated).await?;
+                work.hold(output)?
+            }
             None => output?,
         };
         Ok(QueryResult { output, warnings, waited: work.admitted.waited, barrier, evaluated })
@@ -304,16 +320,13 @@ impl Runner {
             source.series_bytes_max = if is_inline { INLINE_SERIES_BYTES_MAX } else { usize::MAX };
             source.deadline.at = until;
             let (expression, options) = (&work.query.expression, QueryOptions { deadline: Some(until), ..options.clone() });
-            let may_hold = |bytes| options.is_rule || work.admitted.memory.grow_to(bytes);
             let output = match times {
                 Times::At(time_ms) => engine.instant(&source, expression, time_ms, &options)?,
                 Times::Range { start_ms, end_ms, step_ms } => {
-                    split::evaluate_range(engine, &source, expression, (start_ms, end_ms, step_ms), &options, may_hold)?
+                    split::evaluate_range(engine, &source, expression, (start_ms, end_ms, step_ms), &options, |bytes| work.may_hold(bytes))?
                 }
             };
-            // A slow client keeps the result alive.
-            let fits = may_hold(split::value_bytes(&output.value));
-            if fits { Ok(output) } else { Err(QueryFailure::Unavailable(ReadMemory::REFUSAL.to_owned())) }
+            work.hold(output)
         };
         self.inline.run(name, client, may_be_inline, deadline, attempt).await
     }

@@ -189,6 +189,15 @@ impl Budget {
         Ok(())
     }
 
+    /// Like [`Self::keep_free`], for what each thread may allocate for its own series: it lasts until the result is dropped, and adds up.
+    pub fn reserve(&self, bytes: usize) -> Result<Option<ReadMemory>, QueryError> {
+        let Some(memory) = (bytes > ReadMemory::SMALL_BYTES).then(ReadMemory::default) else { return Ok(None) };
+        if !memory.resize(bytes.saturating_mul(heap::FREE_MULTIPLE)) {
+            return Err(SourceError::Unavailable(ReadMemory::REFUSAL.to_owned()).into());
+        }
+        self.check_time().map(|()| Some(memory))
+    }
+
     /// Calls `compile` for a regular expression that is compiled during the evaluation, once the node has the memory and a core for that.
     pub fn compile<T>(&self, pattern: &str, compile: impl Fn() -> T) -> Result<T, QueryError> {
         self.keep_free(go_regex::parse_bytes_max(pattern))?;

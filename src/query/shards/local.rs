@@ -46,6 +46,7 @@ pub struct LocalCursor {
     samples_read: u64,
     /// What sufficed for every series so far; see [`growing_limit::decode`].
     series_bytes: usize,
+    summary_bytes: usize,
     metrics: Arc<SelfMetrics>,
 }
 
@@ -94,12 +95,11 @@ impl LocalCursor {
         (left, selected): (Range<usize>, Arc<[SeriesId]>),
         metrics: Arc<SelfMetrics>,
     ) -> LocalCursor {
-        let ReadOptions { range, resolution, needs, is_one_window, bytes_max, .. } = options;
+        let ReadOptions { range, resolution, needs, is_one_window, .. } = options;
         // The counter reset hint of a histogram depends on the sample before it.
         let mut reader = shard.reader().cached().with_rollups(resolution).needing(needs);
         reader.set_only_newest(options.only_newest.then_some(2));
-        let mut summaries =
-            (is_one_window && !left.is_empty()).then(|| shard.summary_reader(range, needs, resolution, bytes_max)).flatten();
+        let mut summaries = (is_one_window && !left.is_empty()).then(|| shard.summary_reader(range, needs, resolution)).flatten();
         let is_canceled = is_canceled(&options.deadline);
         reader.cancel_when(&is_canceled);
         summaries.iter_mut().for_each(|summaries| summaries.cancel_when(&is_canceled));
@@ -115,6 +115,7 @@ impl LocalCursor {
             left,
             samples_read: 0,
             series_bytes: 0,
+            summary_bytes: 0,
             metrics,
         };
         cursor.read_ahead();
@@ -139,11 +140,7 @@ impl LocalCursor {
 
     /// Reads a series, without its labels, into an empty buffer.
     fn read(&mut self, id: SeriesId, buffer: &mut SeriesBuffer, bytes_max: usize) -> Result<(), SourceError> {
-        if let Some(summaries) = &mut self.summaries
-            && let Some(omitted) = summaries
-                .read(id, &mut buffer.timestamps, &mut buffer.values, &mut buffer.buckets)
-                .map_err(read_stopped(&self.options.deadline))?
-        {
+        if let Some(omitted) = self.read_summarized(id, buffer)? {
             buffer.omitted = omitted;
             return Ok(());
         }
@@ -152,6 +149,18 @@ impl LocalCursor {
         self.reader.swap_buckets(&mut buffer.buckets);
         buffer.downsampled.extend_from_slice(self.reader.downsampled());
         Ok(())
+    }
+
+    /// See [`SummaryReader::read`]. Also `None` if a part of the series takes over a quarter of the limit.
+    fn read_summarized(&mut self, id: SeriesId, buffer: &mut SeriesBuffer) -> Result<Option<u64>, SourceError> {
+        let Some(summaries) = &mut self.summaries else { return Ok(None) };
+        // It holds up to four parts, and `decode` reserves twice the limit.
+        let read = growing_limit::decode(&mut self.summary_bytes, self.options.bytes_max / 2, |bytes| {
+            summaries.set_part_bytes_max(bytes / 2);
+            let read = summaries.read(id, &mut buffer.timestamps, &mut buffer.values, &mut buffer.buckets);
+            read.map_err(read_stopped(&self.options.deadline))
+        });
+        if matches!(read, Err(SourceError::TooLarge(_))) { Ok(None) } else { read }
     }
 
     fn read_samples(&mut self, id: SeriesId, bytes_max: usize, times: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<(), SourceError> {
@@ -318,6 +327,34 @@ mod tests {
 
     use super::*;
     use crate::query::admission::Cancel;
+
+    #[test]
+    fn a_long_series_is_summarized_only_if_there_is_memory() {
+        const HOUR_MS: i64 = 3_600_000;
+        let engine = Engine::open_in_memory(&MemoryDisk::new(), EngineOptions::default()).unwrap();
+        engine.set_hash_key(HashKey([7; 16])).unwrap();
+        let (shard, start_ms) = (engine.open_shard(0).unwrap(), 20_029 * DAY_MS + HOUR_MS);
+        let (mut samples, mut labels) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::new());
+        storage::labels::canonicalize(&mut vec![("__name__", "x")], &mut labels).unwrap();
+        let series = samples.define(&labels);
+        (0..600_000)
+            .chain(4 * HOUR_MS..4 * HOUR_MS + 10)
+            .chain([8 * HOUR_MS])
+            .for_each(|ms| samples.push_defined(series, start_ms + ms, 1.0));
+        shard.apply(1, &batch::join(&[samples.encode().into()])).unwrap();
+        shard.seal().unwrap();
+
+        let hints = SelectHints { needs: Needs::Resets, is_one_window: true, ..SelectHints::default() };
+        let (deadline, range) = (QueryDeadline::at(Instant::now() + Duration::from_secs(3600)), (start_ms, start_ms + 8 * HOUR_MS));
+        let omitted = || {
+            let mut cursor = LocalCursor::open(Arc::clone(&shard), &[], range, (&hints, usize::MAX), &deadline, Arc::default())?;
+            let mut buffer = SeriesBuffer::default();
+            cursor.next(&mut buffer).map(|_| buffer.omitted)
+        };
+        assert!(matches!(omitted(), Ok(8)));
+        model::heap::set_holder_bytes_max(32 << 20);
+        assert!(matches!(omitted(), Err(SourceError::Unavailable(_))));
+    }
 
     #[test]
     fn skipping_series_without_samples_stops_with_the_query() {

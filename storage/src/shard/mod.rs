@@ -245,9 +245,9 @@ impl Shard {
         Reader::new(self.state(), self.skips_damage)
     }
 
-    /// A reader of one window (both ends inclusive), with rollups; `bytes_max` limits each series. `None` if no part can be summarized.
-    pub fn summary_reader(&self, range: (i64, i64), needs: Needs, resolution: Resolution, bytes_max: usize) -> Option<SummaryReader> {
-        SummaryReader::new(self.state(), range, needs, resolution, bytes_max).filter(|_| !self.skips_damage)
+    /// A reader of one window (both ends inclusive), with rollups. `None` if no part can be summarized.
+    pub fn summary_reader(&self, range: (i64, i64), needs: Needs, resolution: Resolution) -> Option<SummaryReader> {
+        SummaryReader::new(self.state(), range, needs, resolution).filter(|_| !self.skips_damage)
     }
 
     /// A read-only handle on the same content that skips unreadable data instead of failing.

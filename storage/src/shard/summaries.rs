@@ -28,8 +28,6 @@ use crate::state_db::window::NextSeries;
 
 /// Shorter parts are not summarized: decoding them is about as fast as a cache lookup.
 const SUMMARIZED_MS_MIN: i64 = 6 * 3_600_000;
-/// The memory limit is divided by this: three parts that are read in full and the input of one summary can be in memory at once.
-const PARTS_HELD: usize = 4;
 
 /// Reads what a function needs of one window, series after series.
 pub struct SummaryReader {
@@ -55,12 +53,12 @@ struct Part {
 
 impl SummaryReader {
     /// See [`crate::Shard::summary_reader`].
-    pub(super) fn new(state: Arc<ShardState>, range: (i64, i64), needs: Needs, resolution: Resolution, bytes_max: usize) -> Option<Self> {
+    pub(super) fn new(state: Arc<ShardState>, range: (i64, i64), needs: Needs, resolution: Resolution) -> Option<Self> {
         if needs.every_sample() || range.1.saturating_sub(range.0) < SUMMARIZED_MS_MIN {
             return None;
         }
         let part = |(range, is_summarized): ((i64, i64), bool)| {
-            let reader = Reader::new(Arc::clone(&state), false).with_rollups(resolution).needing(needs).at_most(bytes_max / PARTS_HELD);
+            let reader = Reader::new(Arc::clone(&state), false).with_rollups(resolution).needing(needs);
             // The chunks of a summary are not cached: they are not read again soon.
             Part { range, reader: if is_summarized { reader } else { reader.cached() }, is_summarized, key: None }
         };
@@ -83,14 +81,20 @@ impl SummaryReader {
         self.parts.iter_mut().for_each(|part| part.reader.cancel_when(is_canceled));
     }
 
+    /// Limits each part of a series; see [`Reader::at_most`]. Three parts that are read in full and the input of one summary can be in
+    /// memory at once.
+    pub fn set_part_bytes_max(&mut self, bytes: usize) {
+        self.parts.iter_mut().for_each(|part| part.reader.set_bytes_max(bytes));
+    }
+
     /// See [`Reader::read_ahead`].
     pub fn read_ahead(&mut self, next: &NextSeries) {
         self.parts.iter_mut().for_each(|part| part.reader.read_ahead(next.clone()));
     }
 
     /// Replaces the columns and `buckets` with the needed data of a series, and returns how many samples were omitted. Returns `None` if
-    /// the series has histograms, late samples that are not compacted yet, or too many samples. Then the output is unspecified, and the
-    /// caller must use a [`Reader`].
+    /// the series has histograms, or late samples that are not compacted yet. Then the output is unspecified, and the caller must use a
+    /// [`Reader`].
     ///
     /// Errors: those of [`Reader::read`].
     pub fn read(
@@ -100,11 +104,9 @@ impl SummaryReader {
         values: &mut Vec<f64>,
         buckets: &mut RollupBuckets,
     ) -> Result<Option<u64>> {
-        match self.read_parts(series, timestamps, values, buckets) {
-            Err(StorageError::SeriesTooLarge(_)) => Ok(None),
-            // If a day was rolled up meanwhile, two parts may have returned the same rollup bucket.
-            read => Ok(read?.filter(|_| self.parts.iter().all(|part| part.reader.tables().rolled_id == self.rolled_id))),
-        }
+        let omitted = self.read_parts(series, timestamps, values, buckets)?;
+        // If a day was rolled up meanwhile, two parts may have returned the same rollup bucket.
+        Ok(omitted.filter(|_| self.parts.iter().all(|part| part.reader.tables().rolled_id == self.rolled_id)))
     }
 
     fn read_parts(

@@ -113,9 +113,7 @@ impl<'a> RangeFunction<'a> {
         subject: Subject,
         notes: &mut Notes,
     ) -> Result<(), QueryError> {
-        if copies_samples(self.call.function) {
-            self.budget.keep_free(series.floats.times.len() * SAMPLE_BYTES)?;
-        }
+        let _reserved = self.budget.reserve(series.floats.times.len() * scratch_bytes(self.call.function))?;
         if series.histograms.times.is_empty() && self.evaluate_fast(series, windows, column, subject, notes)? {
             return Ok(());
         }
@@ -376,10 +374,13 @@ fn rate_kind_of(function: Function) -> Option<RateKind> {
     }
 }
 
-/// Whether it sorts or queues the floats of a series, in up to [`SAMPLE_BYTES`] for each.
-fn copies_samples(function: Function) -> bool {
-    use Function::*;
-    matches!(function, MaxOverTime | MinOverTime | TsOfMaxOverTime | TsOfMinOverTime | QuantileOverTime | MadOverTime)
+/// What it allocates for each float of a series, to sort or queue them.
+fn scratch_bytes(function: Function) -> usize {
+    match function {
+        Function::MaxOverTime | Function::MinOverTime | Function::TsOfMaxOverTime | Function::TsOfMinOverTime => 16,
+        Function::QuantileOverTime | Function::MadOverTime => 24,
+        _ => 0,
+    }
 }
 
 /// The value of every window that has samples.
