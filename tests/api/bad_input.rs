@@ -82,7 +82,7 @@ async fn a_deep_template_with_a_deep_query_with_a_deep_pattern_is_evaluated() ->
         assert!(status < 500, "{path}: {status}");
     }
     // This pattern is compiled at the bottom of the evaluation.
-    let innermost = format!("label_replace(x, 'b', '$1', 'a', '{pattern}')");
+    let innermost = format!("label_replace(x, 'b', '$0', 'a', '{}')", pattern.replace("(.x", "(?:.x"));
     for (open, close) in [("abs(", ")"), ("topk(1, ", ")"), ("count_values('v', ", ")"), ("label_join(", ", 'c', '', 'a')"), ("-", "")] {
         expect_status(&client.send_form("POST", "/api/v1/query", &[("query", &nested(246, open, &innermost, close))]).await?, 200);
     }

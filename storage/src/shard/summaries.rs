@@ -15,7 +15,7 @@ use model::rollup::RollupBuckets;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::cancellation::IsCanceled;
-use crate::fault::{Result, StorageError};
+use crate::fault::Result;
 use crate::index::DAY_MS;
 use crate::labels::SeriesId;
 use crate::rollup::Resolution;
