@@ -9,6 +9,7 @@ use alerting::manager::alert::PostedAlert;
 use alerting::manager::api::{self, Change, Parameters, Reply, Server};
 use alerting::manager::config::is_address;
 use arc_swap::ArcSwapOption;
+use model::heap;
 use proto::alerting as wire;
 use proto::alerting::alerting_client::AlertingClient;
 use raft::meta::kv::Kv;
@@ -330,12 +331,17 @@ impl AlertManager {
         written.map(drop).map_err(|error| error.to_string())
     }
 
-    /// Returns alert episodes with their notifications, newest first. The outer error means that the cluster is unavailable, the inner one
-    /// that the matchers are too expensive.
+    /// Returns alert episodes with their notifications, newest first. The outer error means that the cluster is unavailable or the node has no
+    /// memory for it, the inner one that the matchers are too expensive.
     pub async fn history(&self, query: HistoryQuery, client: &Client) -> Result<Result<Vec<Episode>, String>, String> {
         let kv = self.read_store().await?;
-        let read = move || episodes(kv.list(HISTORY).map(|(key, entry)| (key, entry.value.as_slice())), &query);
-        read_on_blocking_thread(Some(Heavy::Read(client.to_string())), read).await
+        let read = move || {
+            let documents = || kv.list(HISTORY).map(|(key, entry)| (key, entry.value.as_slice()));
+            // After a refusal the result is not used.
+            let has_room = heap::request_may_allocate(documents().map(|(_, value)| value.len()).sum());
+            if has_room { episodes(documents(), &query) } else { Ok(Vec::new()) }
+        };
+        parse_request(Some(Heavy::Read(client.to_string())), read).await
     }
 
     pub fn write_metrics(&self, page: &mut Page) {

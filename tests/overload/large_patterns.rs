@@ -67,3 +67,14 @@ async fn a_full_node_refuses_large_patterns_in_filters_and_silences_and_not_smal
     }
     cluster.finish()
 }
+
+#[tokio::test]
+async fn a_full_node_formats_only_queries_that_stay_short() -> TestResult {
+    let cluster = limited_node(&["--query-bytes-in-flight-max", UNLIMITED]).await?;
+    let (client, _stalled) = (cluster.client(1), fill_with_requests(&cluster.node(1)?.http.address()).await?);
+    let deep = format!("{}label_join(a,'a',''{}){}", "(".repeat(230), ",'a'".repeat(15_000), ")".repeat(230));
+    for (query, status) in [(deep.as_str(), 503), ("sum(a)", 200)] {
+        expect_status(&client.send_form("POST", "/api/v1/format_query", &[("query", query)]).await?, status);
+    }
+    cluster.finish()
+}

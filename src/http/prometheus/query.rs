@@ -9,6 +9,7 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use model::heap::{self, ReadMemory};
 use promql::annotations::Annotations;
+use promql::ast::Expr;
 use promql::engine::StatsDetail;
 use promql::value::Value;
 
@@ -61,7 +62,9 @@ pub async fn range(
 
 /// `GET`, `POST /api/v1/format_query`
 pub async fn format(State(app): State<Arc<App>>, params: Params) -> Result<Response, Failure> {
-    let expression = app.queries.parse(text_to_print(&params)?)?;
+    /// Two bytes can become a line with 500 of indentation.
+    const PRINTED_BYTES_PER_BYTE: usize = 256;
+    let expression = parse_to_print(&app, &params, PRINTED_BYTES_PER_BYTE)?;
     Ok(envelope::small(&promql::pretty(&expression).into()))
 }
 
@@ -69,15 +72,12 @@ pub async fn format(State(app): State<Arc<App>>, params: Params) -> Result<Respo
 pub async fn parse(State(app): State<Arc<App>>, params: Params) -> Result<Response, Failure> {
     /// A selector and an operator take two bytes, and 4 KB as JSON values.
     const JSON_BYTES_PER_BYTE: usize = 2 << 10;
-    let text = text_to_print(&params)?;
-    let expression = app.queries.parse(text)?;
-    if !heap::request_may_allocate(JSON_BYTES_PER_BYTE * text.len()) {
-        return Err(Failure::new(Kind::Unavailable, ReadMemory::REFUSAL));
-    }
+    let expression = parse_to_print(&app, &params, JSON_BYTES_PER_BYTE)?;
     Ok(envelope::small(&promql::ast_json(&expression)))
 }
 
-fn text_to_print(params: &Params) -> Result<&str, Failure> {
+/// Parses the query, and reserves so many bytes for each of its own.
+fn parse_to_print(app: &App, params: &Params, bytes_per_byte: usize) -> Result<Arc<Expr>, Failure> {
     let text = params.get("query").unwrap_or("");
     if text.len() > PRINTED_BYTES_MAX {
         return Err(Failure::parameter(
@@ -85,7 +85,11 @@ fn text_to_print(params: &Params) -> Result<&str, Failure> {
             format!("only queries of up to {PRINTED_BYTES_MAX} bytes are formatted or shown as a tree"),
         ));
     }
-    Ok(text)
+    let expression = app.queries.parse(text)?;
+    if !heap::request_may_allocate(bytes_per_byte * text.len()) {
+        return Err(Failure::new(Kind::Unavailable, ReadMemory::REFUSAL));
+    }
+    Ok(expression)
 }
 
 fn range_times(params: &Params, points_max: usize) -> Result<Times, Failure> {

@@ -50,7 +50,8 @@ impl RegexCache {
         let found = Accepted { tried, pairs: Arc::new(accepted) };
         let mut entries = self.entries.lock();
         entries.remove(&key);
-        if entries.len() >= ENTRIES_MAX || bytes_of(&entries) >= BYTES_MAX {
+        let bytes_max = if model::heap::is_scarce() { BYTES_MAX / 8 } else { BYTES_MAX };
+        if entries.len() >= ENTRIES_MAX || bytes_of(&entries) >= bytes_max {
             entries.clear();
         }
         entries.insert(key, found.clone());
