@@ -69,7 +69,7 @@ async fn open_log(folder: &Path, files: OpenFiles) -> anyhow::Result<Opened<LogD
             keeps_wal_on_open: free < usual.wal_bytes_max.min(part.saturating_mul(16)),
             open_files_max: files.for_log(),
             // Up to four exist while the disk is behind.
-            memtable_bytes: (memory_limiter::capped(usual.memtable_bytes, 32) as u64).min(part) as usize,
+            memtable_bytes: (memory_limiter::capped(usual.memtable_bytes, 64) as u64).min(part) as usize,
             wal_bytes_max: usual.wal_bytes_max.min(part.saturating_mul(4)),
             reclaim_bytes_min: usual.reclaim_bytes_min.min(part.saturating_mul(2)),
             ..usual

@@ -125,7 +125,7 @@ impl SeriesLimits {
     /// See [`ReserveLevel::used`]. `None` while this node's series are within `ingest.series_bytes_max`, and the process has memory.
     pub fn reserve_used(&self, node: &Node) -> Option<f64> {
         let used = node.series_bytes().checked_sub(self.settings.series_bytes_max).map(|excess| excess as f64 / self.reserve_bytes());
-        match (memory_limiter::is_above_hard_limit(), memory_limiter::is_exhausted()) {
+        match (memory_limiter::admits_no_series(), memory_limiter::is_exhausted()) {
             (true, _) => Some(1.0),
             (_, true) => Some(used.unwrap_or(0.0).max(FREE_PART)),
             _ => used,

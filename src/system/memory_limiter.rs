@@ -14,7 +14,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use model::heap;
@@ -37,7 +37,7 @@ const ENDING_TIME: Duration = Duration::from_secs(3);
 
 static LIMIT: OnceLock<usize> = OnceLock::new();
 static IS_EXHAUSTED: AtomicBool = AtomicBool::new(false);
-static USED_WITHOUT_READS: AtomicUsize = AtomicUsize::new(0);
+static ADMITS_NO_SERIES: AtomicBool = AtomicBool::new(false);
 static MUST_END_READS: AtomicBool = AtomicBool::new(false);
 /// Notified every [`RECHECK_INTERVAL`] while the process is above the soft limit.
 static ABOVE_SOFT_LIMIT: Notify = Notify::const_new();
@@ -64,9 +64,10 @@ pub fn is_exhausted() -> bool {
     IS_EXHAUSTED.load(Ordering::Relaxed)
 }
 
-/// Whether the process is above the hard limit even without its reads. Then no series is exempt from [`is_exhausted`].
-pub fn is_above_hard_limit() -> bool {
-    USED_WITHOUT_READS.load(Ordering::Relaxed) > hard_limit(limit())
+/// Whether no series is exempt from [`is_exhausted`]: even without its reads, the process has been above the hard limit for [`PEAK_TIME`],
+/// or has no memory left.
+pub fn admits_no_series() -> bool {
+    ADMITS_NO_SERIES.load(Ordering::Relaxed)
 }
 
 /// Whether reads that wait for their client must end, because the process needs their memory.
@@ -115,7 +116,7 @@ pub fn start(limit: usize) -> io::Result<()> {
             heap::set_scarce(used > soft_limit(limit) - limit / 16);
             let reads = HELD_BY_READS.get().map_or(0, |held| held());
             pressure.update(used, reads, Instant::now());
-            USED_WITHOUT_READS.store(used.saturating_sub(reads), Ordering::Relaxed);
+            ADMITS_NO_SERIES.store(pressure.admits_no_series, Ordering::Relaxed);
             IS_EXHAUSTED.store(pressure.is_exhausted, Ordering::Relaxed);
             MUST_END_READS.store(pressure.must_end_reads, Ordering::Relaxed);
             if used > soft_limit(limit) / 4 * 3 {
@@ -156,19 +157,23 @@ fn usable(limit: usize) -> usize {
 /// A slow client can keep more alive than its read has counted: buffers, or shared data that has been replaced since. So reads are also ended
 /// when new series are about to be refused, whatever seems to hold the memory. If that does not help, the node is full of series, and
 /// reads that fit go on, until no memory is left.
+#[derive(Default)]
 struct Pressure {
     limit: usize,
     /// Since when the process has been above the soft limit even without its reads.
     above_soft_since: Option<Instant>,
+    /// The same for the hard limit.
+    above_hard_since: Option<Instant>,
     /// When it was first about to refuse new series since then.
     ending_since: Option<Instant>,
     is_exhausted: bool,
+    admits_no_series: bool,
     must_end_reads: bool,
 }
 
 impl Pressure {
     fn new(limit: usize) -> Pressure {
-        Pressure { limit, above_soft_since: None, ending_since: None, is_exhausted: false, must_end_reads: false }
+        Pressure { limit, ..Pressure::default() }
     }
 
     /// `reads` is the part of the `used` bytes that reads have counted.
@@ -180,6 +185,8 @@ impl Pressure {
             self.ending_since.get_or_insert(now);
         }
         self.is_exhausted = self.above_soft_since.is_some_and(|since| now - since > PEAK_TIME) || without_reads > hard_limit;
+        self.above_hard_since = (without_reads > hard_limit).then(|| self.above_hard_since.unwrap_or(now));
+        self.admits_no_series = self.above_hard_since.is_some_and(|since| now - since > PEAK_TIME) || without_reads > usable(self.limit);
         self.must_end_reads = (used > hard_limit && without_reads <= hard_limit)
             || self.ending_since.is_some_and(|since| now - since < ENDING_TIME)
             || used > usable(self.limit);
@@ -253,6 +260,16 @@ mod tests {
     fn a_node_that_is_full_of_series_can_be_read_until_no_memory_is_left() {
         let measured = [(0, 3400, 0), (8, 3400, 0), (12, 3400, 0), (600, 3800, 0), (601, 3900, 0)];
         assert_eq!(decisions(&measured), [NEITHER, ENDS_READS, REFUSES_SERIES, REFUSES_SERIES, BOTH]);
+    }
+
+    #[test]
+    fn a_short_peak_above_the_hard_limit_leaves_senders_their_allowance() {
+        let (mut pressure, start) = (Pressure::new(4 << 30), Instant::now());
+        let admits_none = [(0, 3800), (9, 3800), (10, 3400), (11, 3800), (22, 3800), (23, 3400), (24, 3900)].map(|(second, mib)| {
+            pressure.update(mib << 20, 0, start + Duration::from_secs(second));
+            pressure.admits_no_series
+        });
+        assert_eq!(admits_none, [false, false, false, false, true, false, true]);
     }
 
     #[test]
