@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use formats::stored_series::StoredSeries;
 use futures::FutureExt;
-use model::heap::ReadMemory;
+use model::heap::{self, ReadMemory};
 use model::matcher::Matcher;
 use promql::source::SourceError;
 use proto::query::MatcherSet;
 use storage::labels::ShardId;
 
 use crate::config::Consistency;
-use crate::fairness::{Lease, Permit};
+use crate::fairness::{Client, Lease, Permit};
 use crate::query::admission::{Admitted, QueryDeadline};
 use crate::query::failure::QueryFailure;
 use crate::query::runner::Runner;
@@ -34,6 +34,45 @@ const REMOTE_SELECTORS_MAX: usize = 100;
 const LARGE_BYTES: usize = 48 << 20;
 /// How often a waiting read checks for a permit and for its deadline.
 const TURN_INTERVAL: Duration = Duration::from_millis(20);
+/// What a read may take beside what it counts: the records of wide histograms from each table, the piece that it writes, and its text.
+const WORKING_BYTES: usize = 24 << 20;
+/// How long a read waits for the node to have those bytes.
+const WORKING_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The [`Admitted::queue_id`] of each read. Their slots keep them few.
+static RUNNING: Mutex<Vec<u64>> = Mutex::new(Vec::new());
+
+/// An entry of [`RUNNING`].
+struct Running(u64);
+
+impl Running {
+    /// A client's first read in each queue always begins. A further one waits until the node has [`WORKING_BYTES`] for each that the client
+    /// has already.
+    async fn begin(queue_id: u64) -> Result<Running, QueryFailure> {
+        let try_begin = || {
+            let mut running = RUNNING.lock();
+            let of_client = running.iter().filter(|other| Client::id_in(**other) == Client::id_in(queue_id)).count();
+            let fits = !running.contains(&queue_id) || heap::may_hold(0, of_client * WORKING_BYTES);
+            fits.then(|| running.push(queue_id)).is_some()
+        };
+        let waiting = async {
+            while !try_begin() {
+                tokio::time::sleep(TURN_INTERVAL).await;
+            }
+            Running(queue_id)
+        };
+        tokio::time::timeout(WORKING_WAIT_MAX, waiting).await.map_err(|_| QueryFailure::Unavailable(ReadMemory::REFUSAL.to_owned()))
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let mut running = RUNNING.lock();
+        if let Some(at) = running.iter().position(|other| *other == self.0) {
+            running.swap_remove(at);
+        }
+    }
+}
 
 /// A read of whole series, with the replicas that it reads.
 pub struct WholeSeries {
@@ -43,6 +82,7 @@ pub struct WholeSeries {
     pub only_newest: bool,
     /// Keeps the slot until the read ends.
     admitted: Admitted,
+    _running: Running,
     /// See [`LARGE_BYTES`].
     turn: OnceLock<Permit<u64>>,
     memory: ReadMemory,
@@ -62,15 +102,16 @@ pub enum Held {
 }
 
 impl Runner {
-    /// Passes the read barrier that the consistency asks for.
+    /// Passes the read barrier that the consistency asks for. `Unavailable` if the node has no memory for one more read of this client.
     pub async fn whole_series(&self, consistency: Consistency, admitted: Admitted) -> Result<WholeSeries, QueryFailure> {
-        let deadline = admitted.deadline();
+        let (deadline, _running) = (admitted.deadline(), Running::begin(admitted.queue_id()).await?);
         let (replicas, warnings) = self.read_barrier(consistency, deadline).await?;
         Ok(WholeSeries {
             source: self.source(replicas, consistency, &admitted, QueryDeadline::at(deadline)),
             warnings,
             only_newest: false,
             admitted,
+            _running,
             turn: OnceLock::new(),
             memory: ReadMemory::default(),
             held: Mutex::default(),
@@ -255,6 +296,17 @@ impl SeriesStream {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn near_the_memory_limit_the_reads_of_a_client_take_turns() {
+        heap::set_holder_bytes_max(heap::FREE_MULTIPLE * WORKING_BYTES);
+        let begin = async |client, queue: &str| Running::begin(Client::numbered(client).queue_id(queue)).await.ok();
+        let [first, second, third] = [begin(1, "exports").await, begin(1, "exports").await, begin(1, "exports").await];
+        assert!(first.is_some() && second.is_some() && third.is_none());
+        assert!(begin(1, "federations").await.is_some() && begin(2, "exports").await.is_some());
+        let ending = async { tokio::time::sleep(WORKING_WAIT_MAX / 2).map(|()| drop(first)).await };
+        assert!(tokio::join!(begin(1, "exports"), ending).0.is_some());
+    }
 
     #[test]
     fn the_parts_of_a_read_add_up_also_below_an_earlier_peak() {

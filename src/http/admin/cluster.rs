@@ -12,6 +12,7 @@ use proto::raft as wire;
 use proto::raft::admin_server::Admin;
 use serde_json::{Value, json};
 use storage::keys::BUCKET_MS;
+use tokio::sync::Semaphore;
 use tonic::Request;
 
 use crate::clock;
@@ -24,7 +25,7 @@ use crate::http::prometheus::envelope::small;
 use crate::http::transport::answer;
 use crate::http::transport::client::PeerAddress;
 use crate::peers::code_of;
-use crate::system::blocking::spawn_blocking;
+use crate::system::blocking::{run_in_slot, spawn_blocking};
 
 /// `shards` counts the whole cluster's shards; `groups` lists the groups with a replica on this node.
 pub fn status_json(status: &wire::NodeStatus, shards: u32) -> Value {
@@ -120,7 +121,9 @@ pub async fn content_hash(
     // Older data is excluded: each replica expires it at its own time, one two-hour range at a time.
     let oldest_ms = clock::earliest_now_ms().saturating_sub(app.settings.storage.retention.as_millis() as i64);
     let start_ms = oldest_ms - oldest_ms.rem_euclid(BUCKET_MS) + BUCKET_MS;
-    let hash = spawn_blocking(move || replica.content_hash(start_ms)).await.map_err(Failure::internal)?.map_err(Failure::internal)?;
+    // One at a time, because it decodes whole series, which nothing counts.
+    static SLOT: Semaphore = Semaphore::const_new(1);
+    let hash = run_in_slot(&SLOT, move || replica.content_hash(start_ms)).await.map_err(Failure::internal)?.map_err(Failure::internal)?;
     Ok(answer::json(json!({"shard": shard, "hash": format!("{hash:x}")})))
 }
 
