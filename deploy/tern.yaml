@@ -311,7 +311,8 @@ query:
 bulk_read:
   # Maximum concurrent reads; further ones are queued. Of those that hold more than 48 MiB, each client runs two at a time. The
   # labels and read-ahead of all reads, also those for other nodes, may take a quarter of a node's memory; a read that needs more gets 503.
-  # Federation has a queue of its own with the same limits, so that it does not wait for exports.
+  # Federation has a queue of its own with the same limits, so that it does not wait for exports. Near memory_limit a client runs fewer
+  # reads at a time, at least one in each queue.
   concurrency: 10
   # Maximum duration of a read, including the time spent waiting for a slow client.
   timeout: 1h

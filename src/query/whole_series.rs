@@ -36,8 +36,6 @@ const LARGE_BYTES: usize = 48 << 20;
 const TURN_INTERVAL: Duration = Duration::from_millis(20);
 /// What a read may take beside what it counts: the records of wide histograms from each table, the piece that it writes, and its text.
 const WORKING_BYTES: usize = 24 << 20;
-/// How long a read waits for the node to have those bytes.
-const WORKING_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The [`Admitted::queue_id`] of each read. Their slots keep them few.
 static RUNNING: Mutex<Vec<u64>> = Mutex::new(Vec::new());
@@ -48,20 +46,17 @@ struct Running(u64);
 impl Running {
     /// A client's first read in each queue always begins. A further one waits until the node has [`WORKING_BYTES`] for each that the client
     /// has already.
-    async fn begin(queue_id: u64) -> Result<Running, QueryFailure> {
+    async fn begin(queue_id: u64) -> Running {
         let try_begin = || {
             let mut running = RUNNING.lock();
             let of_client = running.iter().filter(|other| Client::id_in(**other) == Client::id_in(queue_id)).count();
             let fits = !running.contains(&queue_id) || heap::may_hold(0, of_client * WORKING_BYTES);
             fits.then(|| running.push(queue_id)).is_some()
         };
-        let waiting = async {
-            while !try_begin() {
-                tokio::time::sleep(TURN_INTERVAL).await;
-            }
-            Running(queue_id)
-        };
-        tokio::time::timeout(WORKING_WAIT_MAX, waiting).await.map_err(|_| QueryFailure::Unavailable(ReadMemory::REFUSAL.to_owned()))
+        while !try_begin() {
+            tokio::time::sleep(TURN_INTERVAL).await;
+        }
+        Running(queue_id)
     }
 }
 
@@ -102,9 +97,11 @@ pub enum Held {
 }
 
 impl Runner {
-    /// Passes the read barrier that the consistency asks for. `Unavailable` if the node has no memory for one more read of this client.
+    /// Passes the read barrier that the consistency asks for. First waits until the node has memory for one more read of this client.
     pub async fn whole_series(&self, consistency: Consistency, admitted: Admitted) -> Result<WholeSeries, QueryFailure> {
-        let (deadline, _running) = (admitted.deadline(), Running::begin(admitted.queue_id()).await?);
+        let deadline = admitted.deadline();
+        let _running = tokio::time::timeout_at(deadline.into(), Running::begin(admitted.queue_id())).await;
+        let _running = _running.map_err(|_| QueryFailure::Unavailable(ReadMemory::REFUSAL.to_owned()))?;
         let (replicas, warnings) = self.read_barrier(consistency, deadline).await?;
         Ok(WholeSeries {
             source: self.source(replicas, consistency, &admitted, QueryDeadline::at(deadline)),
@@ -300,11 +297,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn near_the_memory_limit_the_reads_of_a_client_take_turns() {
         heap::set_holder_bytes_max(heap::FREE_MULTIPLE * WORKING_BYTES);
-        let begin = async |client, queue: &str| Running::begin(Client::numbered(client).queue_id(queue)).await.ok();
+        let begin = async |client, queue: &str| {
+            tokio::time::timeout(Duration::from_secs(60), Running::begin(Client::numbered(client).queue_id(queue))).await.ok()
+        };
         let [first, second, third] = [begin(1, "exports").await, begin(1, "exports").await, begin(1, "exports").await];
         assert!(first.is_some() && second.is_some() && third.is_none());
         assert!(begin(1, "federations").await.is_some() && begin(2, "exports").await.is_some());
-        let ending = async { tokio::time::sleep(WORKING_WAIT_MAX / 2).map(|()| drop(first)).await };
+        let ending = async { tokio::time::sleep(Duration::from_secs(30)).map(|()| drop(first)).await };
         assert!(tokio::join!(begin(1, "exports"), ending).0.is_some());
     }
 

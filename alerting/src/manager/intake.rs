@@ -12,7 +12,6 @@ use super::matcher::TooMuchWork;
 use super::quota::{MemoryLimits, Sender};
 use super::reload::{Matches, PendingReload};
 use super::routing::RoutingTree;
-use super::silence::SILENCES_BYTES_MAX;
 use super::snapshot::Setup;
 use super::state::{ALERTS_BYTES_MAX, Manager, routing_steps_min};
 
@@ -100,14 +99,11 @@ impl Manager {
         }
     }
 
-    /// Lowers the limits on new alerts, silences and notifications in flight, for a process that may take only `bytes`. If there are more alerts
+    /// Lowers the limits on new alerts and on notifications in flight, for a process that may take only `bytes`. If there are more alerts
     /// already, the limit falls as they end: otherwise each new one would have to evict thousands.
     pub fn limit_memory(&mut self, bytes: usize) {
         self.limits = MemoryLimits::within(bytes);
         self.alert_quota.set_limit(self.limits.alerts.max(self.alert_quota.used()));
-        // Silences are never evicted, so those of a larger node leave room for further ones.
-        let silences = (bytes / 32).max(self.silence_quota.used() / 16 * 17);
-        self.silence_quota.set_limit(silences.clamp(SILENCES_BYTES_MAX / 2, SILENCES_BYTES_MAX));
     }
 
     /// Limits the quota to what is in use and `free_bytes` more: the free space of the driver's store.

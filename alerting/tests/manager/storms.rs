@@ -244,20 +244,6 @@ fn large_notifications_that_hang_leave_a_small_node_memory_for_another() {
 }
 
 #[test]
-fn a_small_node_takes_fewer_silences_and_has_room_beside_those_of_a_larger_one() {
-    let silence = json!({
-        "matchers": [{"name": "a", "value": "b", "isRegex": false}], "startsAt": "2020-01-01T00:00:00Z", "endsAt": "2099-01-01T00:00:00Z",
-        "createdBy": "a", "comment": "x".repeat(200_000),
-    });
-    let fill = |world: &mut World, sender| (0..1000).take_while(|_| world.call(sender, "POST", "/silences", &silence).0 == 200).count();
-    let [mut small, mut large] = [(); 2].map(|()| World::new(CONFIG));
-    small.manager.limit_memory(1 << 30);
-    assert_eq!(fill(&mut small, "a"), fill(&mut large, "a") / 2);
-    large.manager.limit_memory(1 << 30);
-    assert!(fill(&mut large, "b") > 0);
-}
-
-#[test]
 fn above_a_lowered_limit_an_alert_evicts_only_as_much_as_it_needs_until_others_have_ended() {
     let (mut world, alert) = (World::new(CONFIG), |number| json!({"labels": {"n": number}}));
     post(&mut world, 1000..2000, alert);

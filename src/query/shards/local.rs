@@ -151,7 +151,7 @@ impl LocalCursor {
         Ok(())
     }
 
-    /// See [`SummaryReader::read`]. Also `None` if a part of the series takes over a quarter of the limit.
+    /// See [`SummaryReader::read`]. Also `None` if a part of the series takes over a quarter of the limit, or the node has no memory for it.
     fn read_summarized(&mut self, id: SeriesId, buffer: &mut SeriesBuffer) -> Result<Option<u64>, SourceError> {
         let Some(summaries) = &mut self.summaries else { return Ok(None) };
         // It holds up to four parts, and `decode` reserves twice the limit.
@@ -160,7 +160,11 @@ impl LocalCursor {
             let read = summaries.read(id, &mut buffer.timestamps, &mut buffer.values, &mut buffer.buckets);
             read.map_err(read_stopped(&self.options.deadline))
         });
-        if matches!(read, Err(SourceError::TooLarge(_))) { Ok(None) } else { read }
+        if matches!(read, Err(SourceError::TooLarge(_) | SourceError::Unavailable(_))) {
+            self.summary_bytes = 0;
+            return Ok(None);
+        }
+        read
     }
 
     fn read_samples(&mut self, id: SeriesId, bytes_max: usize, times: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<(), SourceError> {
