@@ -24,7 +24,7 @@ use crate::admin_client;
 use crate::alertmanager::{AlertManager, AlertingService};
 use crate::clock;
 use crate::config::{Join, Layers, Peer, Settings};
-use crate::coordination::members;
+use crate::coordination::{members, quota};
 use crate::disk;
 use crate::exit;
 use crate::http::{self, App, Web};
@@ -254,6 +254,7 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
     clock::follow(NodeClock(Arc::clone(&node)));
     let alertmanager = AlertManager::new(Arc::clone(&node), settings.alertmanager.clone(), settings.external_url());
     alerting_service.attach(Arc::clone(&alertmanager));
+    keep_memory_for_alerts(&node);
     let peers = Peers::new(Arc::clone(&node));
     let history = settings.storage.history();
     let retention = Retention { longest: settings.storage.retention, by_selector: settings.storage.retention_by_selector.clone() };
@@ -305,6 +306,18 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
         quit: CancellationToken::new(),
         closing: CancellationToken::new(),
     }))
+}
+
+/// Only the meta leader decodes alerts, but any node may be the next one. And what a client stores through a follower, the leader must
+/// hold too. So memory is scarce on all nodes at about the same time.
+fn keep_memory_for_alerts(node: &Arc<Node>) {
+    /// The leader's memory for each byte of the alert manager's documents.
+    const DECODED_FACTOR: usize = 3;
+    let node = Arc::downgrade(node);
+    memory_limiter::keep_free_with(move || {
+        let follower = node.upgrade().filter(|node| !node.leads_meta());
+        follower.map_or(0, |node| DECODED_FACTOR * node.meta().kv.usage(quota::ALERTMANAGER).bytes)
+    });
 }
 
 /// Makes the budget for responses, which the memory limiter counts among the reads.
@@ -409,7 +422,7 @@ fn grpc_by_id(peers: &[Peer]) -> BTreeMap<u64, String> {
 fn raft_settings(settings: &Settings, files: OpenFiles) -> raft::Settings {
     let raft = &settings.raft;
     let storage = &settings.storage;
-    let log_part = disk_space::log_part_bytes(&settings.data_dir);
+    let (log_part, usual) = (disk_space::log_part_bytes(&settings.data_dir), raft::Settings::default());
     raft::Settings {
         heartbeat_interval: raft.heartbeat,
         election_timeout_min: raft.election_timeout_min,
@@ -423,14 +436,17 @@ fn raft_settings(settings: &Settings, files: OpenFiles) -> raft::Settings {
         balance_interval: raft.balance_after,
         consistency_check_interval: raft.consistency_check_interval,
         seal_bytes: storage.head_bytes as u64,
-        seal_samples_of_one_series: memory_limiter::capped(8_000_000, 16 * 32) as u64,
+        seal_samples_of_one_series: memory_limiter::capped(usual.seal_samples_of_one_series as usize, 16 * 32) as u64,
+        head_step_bytes_min: memory_limiter::capped(usual.head_step_bytes_min as usize, 32) as u64,
+        log_cache_bytes_max: memory_limiter::capped(usual.log_cache_bytes_max, 256),
+        log_batch_bytes_max: memory_limiter::capped(usual.log_batch_bytes_max, 128),
         seal_interval: storage.head_age,
         seal_log_bytes: (storage.log_bytes as u64).min(log_part.saturating_mul(4)),
         shards_per_node: settings.cluster.shards_per_node,
         replicas: settings.cluster.replication_factor,
         replace_after: settings.cluster.replace_after,
         incoming_connections_max: files.for_peers(),
-        ..raft::Settings::default()
+        ..usual
     }
 }
 

@@ -59,6 +59,12 @@ pub fn is_scarce() -> bool {
     IS_SCARCE.load(Ordering::Relaxed)
 }
 
+/// How far a cache, buffer or store with a limit of `bytes` may grow now: to a quarter of it while memory [`is_scarce`]. Their limits add
+/// up to more than a small node has, and a client chooses the order in which it fills them. Not for what replicas must decide alike.
+pub fn reduced_if_scarce(bytes: usize) -> usize {
+    if is_scarce() { bytes / 4 } else { bytes }
+}
+
 /// The memory of one read, until this is dropped. For [`may_hold`] all large reads are one holder, so they are refused before scrapes and
 /// rules, which nobody repeats. A client's reads may have [`FREE_MULTIPLE`] times what that holder could still take. So one client leaves
 /// a quarter to others, and its reads end when those take their part.

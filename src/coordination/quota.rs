@@ -2,6 +2,7 @@
 //!
 //! The prefixes that may use the reserve are defined here, and their owners build their keys from them.
 
+use model::heap;
 use raft::meta::kv::{Kv, KvChange, TOTAL_BYTES_MAX};
 
 pub const ALERTMANAGER: &str = "tern/alertmanager/";
@@ -28,6 +29,11 @@ pub const ALERTMANAGER_BYTES: usize = TOTAL_BYTES_MAX - SHARED_BYTES - RULE_STAT
 pub fn check(kv: &Kv, changes: &[KvChange]) -> Result<(), String> {
     let is_rule_state = changes.iter().any(|change| matches!(change, KvChange::Put { key, .. } if key.starts_with(RULE_STATES)));
     check_within(kv, changes, SHARED_BYTES + if is_rule_state { RULE_STATES_BYTES } else { 0 })
+}
+
+/// Whether this node has the memory for a change of a user's document. Unlike pushes and rules, those can wait.
+pub fn has_memory_for_document(kv: &Kv, change: &KvChange) -> bool {
+    !heap::is_scarce() || check_within(kv, std::slice::from_ref(change), heap::reduced_if_scarce(SHARED_BYTES)).is_ok()
 }
 
 /// Whether notifications, failover or the evaluation of rules depend on writes to this key.

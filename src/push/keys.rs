@@ -64,7 +64,9 @@ pub fn check_size_limit(kv: &Kv, key: &str, new: &Head, bytes_max: usize) -> Res
         client_bytes += if head.owner == new.owner { head.bytes } else { 0 };
     }
     if client_bytes <= (bytes_max as u64).saturating_sub(all) * FREE_MULTIPLE {
-        return Ok(());
+        let has_memory = client_bytes <= model::heap::reduced_if_scarce(bytes_max) as u64;
+        let refusal = || format!("this node is near its memory_limit, and this client's groups would take {client_bytes} bytes; try again");
+        return has_memory.then_some(()).ok_or_else(|| PushFailure::Unavailable(refusal()));
     }
     Err(PushFailure::Invalid(format!(
         "this client's groups would take {client_bytes} bytes and all groups {all}, which is beyond its share of {bytes_max} bytes (push.bytes_max); \

@@ -48,7 +48,7 @@ impl ParsedQueries {
             // Freed after unlocking, because HTTP threads wait for the lock.
             let _evicted;
             let mut known = self.known.lock();
-            if known.bytes + bytes > bytes_max {
+            if known.bytes + bytes > heap::reduced_if_scarce(bytes_max) {
                 _evicted = std::mem::take(&mut *known);
             }
             if known.trees.insert(text.to_owned(), Arc::clone(&tree)).is_none() {

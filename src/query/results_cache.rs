@@ -169,7 +169,7 @@ impl ResultsCache {
             *all_bytes -= replaced.bytes;
             evicted.push(replaced);
         }
-        while *all_bytes > self.bytes_max
+        while *all_bytes > model::heap::reduced_if_scarce(self.bytes_max)
             && let Some((result, _)) = by_use.pop_first().and_then(|(_, key)| results.remove(&key))
         {
             *all_bytes -= result.bytes;

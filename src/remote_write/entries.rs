@@ -41,7 +41,7 @@ pub static READERS: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
 fn capped(bytes: usize, divisor: usize) -> usize {
     let readers = (Arc::strong_count(&READERS) - 1).max(READERS_WITH_WHOLE_FRACTION);
     let bytes = memory_limiter::capped(bytes, divisor * readers / READERS_WITH_WHOLE_FRACTION);
-    if heap::is_scarce() { bytes / 4 } else { bytes }
+    heap::reduced_if_scarce(bytes)
 }
 
 /// The size of a request that no read of the log limits: one of stored samples, of which a reader holds four copies, or of metadata.

@@ -102,11 +102,13 @@ impl Catalog {
         bytes > self.bytes_max / 128
     }
 
-    /// Whether a group of this size fits beside the others, or is no larger than the one that it replaces. Blocks.
-    pub fn fits(&self, meta: &MetaState, id: &RuleGroupId, bytes: usize) -> bool {
+    /// Whether a group of this size fits beside the others, or is no larger than the one that it replaces: within the limit, and within
+    /// what the node's memory allows now. Blocks.
+    pub fn fits(&self, meta: &MetaState, id: &RuleGroupId, bytes: usize) -> [bool; 2] {
         let groups = self.groups(meta);
         let growth = bytes.saturating_sub(groups.iter().find(|group| group.id == *id).map_or(0, |group| group.bytes));
-        growth == 0 || groups.iter().map(|group| group.bytes).sum::<usize>() + growth <= self.bytes_max
+        let all = groups.iter().map(|group| group.bytes).sum::<usize>() + growth;
+        [self.bytes_max, model::heap::reduced_if_scarce(self.bytes_max)].map(|bytes_max| growth == 0 || all <= bytes_max)
     }
 
     /// Parsing can fail here: the node that stored the group has validated it, but possibly with other features or limits.

@@ -163,8 +163,11 @@ impl RuleDriver {
             let (catalog, meta, id) = (Arc::clone(self.catalog()), self.node().meta(), id.clone());
             let conditions = conditions.iter().cloned().chain(is_large.then(|| store::unchanged(&meta.kv, LARGE_GROUP))).collect();
             let fits = spawn_blocking(move || catalog.fits(&meta, &id, bytes)).await;
-            if !fits.map_err(|error| EditError::invalid(error.to_string()))? {
+            let [is_within_limit, has_memory] = fits.map_err(|error| EditError::invalid(error.to_string()))?;
+            if !is_within_limit {
                 return Err(EditError::invalid("the parsed rules would take more than rules.memory_bytes; delete some, or raise it"));
+            } else if !has_memory {
+                return Err(EditError::Unavailable("this node is near its memory_limit; try again, or delete other rules".to_owned()));
             }
             match store::write(self.node(), conditions, changes.clone(), Instant::now() + TIMEOUT).await {
                 Err(StoreError::Conflict(key)) if key == LARGE_GROUP && Instant::now() < deadline => drop(self.read().await?),

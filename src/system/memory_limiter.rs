@@ -6,9 +6,9 @@
 //! refused: what a replica must apply, seal and compact. deploy/limits.md says how much that can be.
 //!
 //! Memory that outlives requests has no holder, and its estimates miss what libraries and the allocator keep. So the measurement acts on it
-//! too. From [`heap::is_scarce`] on, heads are sealed earlier, recent tables are dropped and connections with large buffers closed. If that
-//! does not suffice ([`is_exhausted`]), new series are refused. Their samples are then lost, so reads must not cause that: they are ended.
-//! That does not rely on what they have counted; see [`Pressure`].
+//! too. From [`heap::is_scarce`] on, heads are sealed earlier, connections with large buffers are closed, and caches and stores grow
+//! only as far as [`heap::reduced_if_scarce`] says. If that does not suffice ([`is_exhausted`]), new series are refused. Their samples are
+//! then lost, so reads must not cause that: they are ended. That does not rely on what they have counted; see [`Pressure`].
 
 use std::fs::File;
 use std::io;
@@ -42,6 +42,7 @@ static MUST_END_READS: AtomicBool = AtomicBool::new(false);
 /// Notified every [`RECHECK_INTERVAL`] while the process is above the soft limit.
 static ABOVE_SOFT_LIMIT: Notify = Notify::const_new();
 static HELD_BY_READS: OnceLock<Box<dyn Fn() -> usize + Send + Sync>> = OnceLock::new();
+static KEPT_FREE: OnceLock<Box<dyn Fn() -> usize + Send + Sync>> = OnceLock::new();
 
 /// `memory_limit` in bytes; unlimited before [`start`].
 pub fn limit() -> usize {
@@ -98,10 +99,17 @@ pub fn count_reads_with(held: impl Fn() -> usize + Send + Sync + 'static) {
     let _ = HELD_BY_READS.set(Box::new(held));
 }
 
+/// `bytes` returns what the process may have to take on at any time. Memory is scarce as if it had that already. Only the first call has
+/// an effect.
+pub fn keep_free_with(bytes: impl Fn() -> usize + Send + Sync + 'static) {
+    let _ = KEPT_FREE.set(Box::new(bytes));
+}
+
 /// Starts the threads that measure the process and return its freed memory. Without `/proc` it only warns.
 pub fn start(limit: usize) -> io::Result<()> {
     let _ = LIMIT.set(limit);
-    go_regex::set_search_cache_bytes_max(limit / 16);
+    let limit_search_caches = move || go_regex::set_search_cache_bytes_max(heap::reduced_if_scarce(limit / 16));
+    limit_search_caches();
     // It stays open, because the process can run out of file descriptors.
     let Ok(statm) = File::open("/proc/self/statm") else {
         tracing::warn!("memory_limit is not enforced, because /proc/self/statm cannot be read; mount /proc");
@@ -113,7 +121,8 @@ pub fn start(limit: usize) -> io::Result<()> {
         loop {
             let used = anonymous_bytes(&statm).unwrap_or(0);
             heap::set_holder_bytes_max(holder_bytes_max(limit, used));
-            heap::set_scarce(used > soft_limit(limit) - limit / 16);
+            heap::set_scarce(used + KEPT_FREE.get().map_or(0, |bytes| bytes()) > soft_limit(limit) - limit / 16);
+            limit_search_caches();
             let reads = HELD_BY_READS.get().map_or(0, |held| held());
             pressure.update(used, reads, Instant::now());
             ADMITS_NO_SERIES.store(pressure.admits_no_series, Ordering::Relaxed);
@@ -193,9 +202,10 @@ impl Pressure {
     }
 }
 
-/// Three times what is free below the soft limit. Beyond that, light holders share what is left.
+/// Three times what is free below the soft limit. Beyond that, light holders share what is left below the hard limit: heads, seals
+/// and the log need the rest for what has been accepted.
 fn holder_bytes_max(limit: usize, used: usize) -> usize {
-    let of_reserve = usable(limit).saturating_sub(used) / 8;
+    let of_reserve = hard_limit(limit).saturating_sub(used) / 5;
     soft_limit(limit).saturating_sub(used).saturating_mul(heap::FREE_MULTIPLE).max(of_reserve).max(HOLDER_BYTES_MIN)
 }
 
@@ -274,8 +284,8 @@ mod tests {
 
     #[test]
     fn the_heaviest_holders_are_refused_first() {
-        let allowed_mib = [1024, 3072, 3328, 3712, 5000].map(|used_mib| holder_bytes_max(4 << 30, used_mib << 20) >> 20);
-        assert_eq!(allowed_mib, [6912, 768, 64, 16, 4]);
+        let allowed_mib = [1024, 3072, 3328, 3632, 3712].map(|used_mib| holder_bytes_max(4 << 30, used_mib << 20) >> 20);
+        assert_eq!(allowed_mib, [6912, 768, 76, 16, 4]);
         assert_eq!([768, 1536, 4096].map(|limit_mib| soft_limit(limit_mib << 20) >> 20), [512, 1152, 3328]);
     }
 }

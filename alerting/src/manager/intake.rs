@@ -114,7 +114,8 @@ impl Manager {
     }
 
     /// While memory is scarce, [`Self::limit_growth`] allows a quarter of the quota, or a little more than was in use when that began.
-    /// Without that room, an annotation that grows by one digit would evict another alert.
+    /// Without that room, an annotation that grows by one digit would evict another alert. Each sender's silences then grow only up to a
+    /// quarter of their quota.
     pub fn set_memory_scarce(&mut self, is_scarce: bool) {
         let limit = (self.alert_quota.used() + self.limits.alerts / 32).max(self.limits.alerts / 4);
         self.limit_while_scarce = is_scarce.then(|| self.limit_while_scarce.unwrap_or(limit));

@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 use super::hash::fnv;
 
 const LEVELS: usize = 5;
-/// The depth of the shares by name.
+/// The depth of the shares by sender, and by name.
+const OF_SENDER: usize = 2;
 const OF_NAME: usize = 4;
 /// A target's alerts are evicted before others of their name only if it holds more than the limit divided by this. A flood can name a new
 /// target in each alert, and the largest is then an ordinary one. Without such a target the alert that started last is evicted.
@@ -23,7 +24,7 @@ const DURATIONS_MS: [i64; 3] = [3_600_000, 86_400_000, 31 * 86_400_000];
 
 /// Pairs of tree depth and factor: a share may hold at most that factor times the free bytes. The depths are a sender, its items of one
 /// duration, and those of one name.
-const MULTIPLES: [(usize, usize); 3] = [(2, 15), (3, 7), (OF_NAME, 3)];
+const MULTIPLES: [(usize, usize); 3] = [(OF_SENDER, 15), (3, 7), (OF_NAME, 3)];
 
 /// The manager's limits that depend on the memory of its process, in bytes.
 #[derive(Clone, Copy)]
@@ -150,6 +151,12 @@ impl<Id: Clone + Ord> Quota<Id> {
         let free = self.bytes_max.saturating_sub(self.used().saturating_add(more));
         more == 0
             || MULTIPLES.iter().all(|(depth, multiple)| self.bytes_of(node(claim.share, *depth)).saturating_add(more) <= free * multiple)
+    }
+
+    /// Whether the item's sender would hold at most `bytes_max` with it, or no more than before.
+    pub fn keeps_sender_within(&self, id: &Id, claim: Claim, bytes_max: usize) -> bool {
+        let more = claim.bytes.saturating_sub(self.claims.get(id).map_or(0, |before| before.bytes));
+        more == 0 || self.bytes_of(node(claim.share, OF_SENDER)).saturating_add(more) <= bytes_max
     }
 
     pub fn limit(&self) -> usize {

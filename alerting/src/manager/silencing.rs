@@ -130,19 +130,30 @@ impl Manager {
     /// Makes room for a silence by evicting expired silences, oldest first.
     fn admit_silence(&mut self, silence: &Silence, now_ms: i64) -> Result<(), SilenceError> {
         let claim = silence.claim(now_ms);
-        if !self.silence_quota.fits_fair_share(&silence.id, claim) {
-            let expired = self.current.silences.all().filter(|other| other.ends_ms <= now_ms);
-            let mut expired: Vec<_> = expired.map(|other| Reverse((other.ends_ms, other.id.clone()))).collect();
-            expired.sort_unstable();
-            while let Some(Reverse((_, id))) = expired.pop().filter(|_| !self.silence_quota.fits_fair_share(&silence.id, claim)) {
-                self.remove_silence(id);
-            }
+        let has_memory = |manager: &Manager| {
+            manager.limit_while_scarce.is_none() || manager.silence_quota.keeps_sender_within(&silence.id, claim, SILENCES_BYTES_MAX / 4)
+        };
+        if !self.evict_expired_until(has_memory, |other| other.sender == silence.sender, now_ms) {
+            return Err(SilenceError::NoMemory);
         }
-        if !self.silence_quota.fits_fair_share(&silence.id, claim) {
+        if !self.evict_expired_until(|manager| manager.silence_quota.fits_fair_share(&silence.id, claim), |_| true, now_ms) {
             return Err(SilenceError::QuotaExceeded);
         }
         self.silence_quota.set(silence.id.clone(), claim);
         Ok(())
+    }
+
+    /// Returns whether the silence `fits` in the end.
+    fn evict_expired_until(&mut self, fits: impl Fn(&Manager) -> bool, may_evict: impl Fn(&Silence) -> bool, now_ms: i64) -> bool {
+        if !fits(self) {
+            let expired = self.current.silences.all().filter(|other| other.ends_ms <= now_ms && may_evict(other));
+            let mut expired: Vec<_> = expired.map(|other| Reverse((other.ends_ms, other.id.clone()))).collect();
+            expired.sort_unstable();
+            while let Some(Reverse((_, id))) = expired.pop().filter(|_| !fits(self)) {
+                self.remove_silence(id);
+            }
+        }
+        fits(self)
     }
 
     fn remove_silence(&mut self, id: String) {

@@ -164,6 +164,22 @@ fn a_flood_of_silences_keeps_out_only_its_like() {
 }
 
 #[test]
+fn while_memory_is_scarce_a_sender_of_large_silences_makes_room_by_expiring_its_own() {
+    let (mut world, long) = (World::new(CONFIG), "x".repeat(200_000));
+    let post = |world: &mut World, sender| silence(world, sender, "a=b", "2099-01-01T00:00:00Z", &long);
+    let expire = |world: &mut World, answer: &Value| {
+        assert_eq!(world.call("a", "DELETE", &format!("/silence/{}", answer["silenceID"].as_str().unwrap()), &Value::Null).0, 200);
+    };
+    let (own, other) = (post(&mut world, "a").1, post(&mut world, "b").1);
+    expire(&mut world, &other);
+    world.manager.set_memory_scarce(true);
+    assert_eq!((0..30).map(|_| post(&mut world, "a").0).find(|status| *status != 200), Some(503));
+    assert_eq!(world.get(&format!("/silence/{}", other["silenceID"].as_str().unwrap())).0, 200, "it evicts none of another sender");
+    expire(&mut world, &own);
+    assert_eq!(["a", "a", "b"].map(|sender| post(&mut world, sender).0), [200, 503, 200]);
+}
+
+#[test]
 fn a_silence_takes_room_for_all_states_that_can_be_active_together() {
     for matcher in ["a=~.*(word){250}s", "a=~(.{40}|)(word){250}s"] {
         let mut world = World::new(CONFIG);

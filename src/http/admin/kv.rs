@@ -14,6 +14,7 @@ use raft::meta::kv::{Expect, KEY_BYTES_MAX, KvChange, KvCondition, KvEntry, VALU
 use serde_json::json;
 use tokio::time::Instant;
 
+use crate::coordination::quota;
 use crate::coordination::store::{self, StoreError};
 use crate::http::App;
 use crate::http::admin::cluster::allow;
@@ -92,6 +93,9 @@ pub async fn catch_up(app: &App) -> Result<(), Failure> {
 }
 
 pub async fn change(app: &App, key: &str, conditions: Vec<KvCondition>, change: KvChange) -> Result<Response, Failure> {
+    if !quota::has_memory_for_document(&app.node.meta().kv, &change) {
+        return Err(Failure::new(Kind::Unavailable, "this node is near its memory_limit; try again, or delete other documents"));
+    }
     let deadline = Instant::now() + app.settings.ingest.timeout;
     let answer = store::propose(&app.node, conditions, vec![change], deadline).await.map_err(|error| match error {
         StoreError::Unavailable(text) => Failure::new(Kind::Unavailable, text),

@@ -25,6 +25,7 @@ use crate::system::memory_limiter;
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// A posted configuration may expand to `memory_limit` divided by this. The meta leader has up to eight copies, printed ones included.
 const MEMORY_DIVISOR: usize = 32;
+const TOO_LARGE: &str = "memory_limit allows";
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -47,8 +48,13 @@ pub async fn read(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAd
 pub async fn write(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAddress>, body: Received) -> Result<Response, Failure> {
     check(&app, peer)?;
     let body = body.at_most(BODY_BYTES_MAX)?;
-    let checked = parse_one_at_a_time(move || document(&body, memory_limiter::limit() / MEMORY_DIVISOR)).await;
-    let document = checked.map_err(|cause| Failure::bad_data(format!("error validating Alertmanager config: {cause}")))?;
+    let bytes_max = memory_limiter::limit() / MEMORY_DIVISOR;
+    let bytes_max_now = model::heap::reduced_if_scarce(bytes_max);
+    let checked = parse_one_at_a_time(move || document(&body, bytes_max_now)).await;
+    let document = checked.map_err(|cause| match bytes_max_now < bytes_max && cause.contains(TOO_LARGE) {
+        true => Failure::new(Kind::Unavailable, format!("this node has too little free memory for the configuration now: {cause}")),
+        false => Failure::bad_data(format!("error validating Alertmanager config: {cause}")),
+    })?;
     app.alertmanager.set_configuration(Some(&document)).await.map_err(unavailable)?;
     Ok(StatusCode::CREATED.into_response())
 }
@@ -82,7 +88,7 @@ fn document(body: &[u8], bytes_max: usize) -> Result<Document, String> {
     document.encode()?;
     let check = |bytes: usize| match bytes > bytes_max {
         true => Err(format!(
-            "it would take {bytes} bytes of memory, and memory_limit allows {bytes_max}; shorten `global` and the templates, or use fewer \
+            "it would take {bytes} bytes of memory, and {TOO_LARGE} {bytes_max}; shorten `global` and the templates, or use fewer \
              receivers and routes"
         )),
         false => Ok(()),

@@ -38,6 +38,17 @@ impl MetricMetadata {
         }
     }
 
+    /// The bytes that [`Self::push`] would add at most: 0 if the entry is there already.
+    pub fn growth(&self, metadata: &Metadata) -> usize {
+        let is_there = self.metrics.get(&metadata.metric).is_some_and(|entries| entries.iter().any(|entry| **entry == *metadata));
+        if is_there { 0 } else { metadata.metric.len() + entry_bytes(metadata) }
+    }
+
+    /// How many more bytes this node's memory allows now. Replicas differ in this, so [`Self::push`] ignores it.
+    pub fn free_bytes(&self) -> usize {
+        model::heap::reduced_if_scarce(BYTES_MAX).saturating_sub(self.bytes)
+    }
+
     /// Adds one entry; returns whether anything changed.
     pub fn push(&mut self, metadata: &Metadata) -> bool {
         if !self.has_capacity_for(metadata) {

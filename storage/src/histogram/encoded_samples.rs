@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 
+use model::heap::reduced_if_scarce;
 use model::histogram::Histogram;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -74,7 +75,7 @@ impl<'a> ChunkReader<'a> {
             Record::OnDisk { reread, hash } => (reread, *hash),
         };
         if !self.reread.contains_key(&chunk.record) {
-            if self.reread_bytes >= REREAD_BYTES_MAX {
+            if self.reread_bytes >= reduced_if_scarce(REREAD_BYTES_MAX) {
                 (self.reread, self.reread_bytes) = Default::default();
             }
             let changed = || StorageError::Refused("histograms expired or were rewritten while they were read; try again".into());
@@ -233,14 +234,15 @@ impl EncodedSamples {
             let chunk = &self.chunks[row.chunk as usize];
             let decoded = DecodedChunk::of(reader.bytes(chunk)?, chunk.base_ms)?;
             let histogram = decoded.histogram(row.row as usize);
-            if open.iter().map(|(_, it)| it.memory_bytes()).sum::<usize>() < OPEN_BYTES_MAX {
+            let bytes_max = reduced_if_scarce(OPEN_BYTES_MAX);
+            if open.iter().map(|(_, it)| it.memory_bytes()).sum::<usize>() < bytes_max {
                 open.push((row.chunk, decoded));
                 return Ok((row.time_ms, histogram));
             }
             // Look ahead only as many rows as fit into the limit, whichever chunks they are in.
-            let next = self.rows.iter().enumerate().skip(position + 1).take(OPEN_BYTES_MAX / histogram.memory_bytes());
+            let next = self.rows.iter().enumerate().skip(position + 1).take(bytes_max / histogram.memory_bytes());
             for (position, later) in next.take_while(|(_, it)| it.time_ms <= chunk.last_ms).filter(|(_, it)| it.chunk == row.chunk) {
-                if ahead_bytes >= OPEN_BYTES_MAX {
+                if ahead_bytes >= bytes_max {
                     break;
                 }
                 let later = decoded.histogram(later.row as usize);
@@ -306,7 +308,7 @@ pub(crate) fn in_batches(
         let sample = sample?;
         bytes += sample.1.memory_bytes();
         batch.push(sample);
-        if bytes >= BATCH_BYTES {
+        if bytes >= reduced_if_scarce(BATCH_BYTES) {
             take(&std::mem::take(&mut batch))?;
             bytes = 0;
         }

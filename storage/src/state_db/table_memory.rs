@@ -38,6 +38,6 @@ impl TableMemory {
     }
 
     fn limit(&self) -> u64 {
-        if model::heap::is_scarce() { self.bytes_max / 4 } else { self.bytes_max }
+        model::heap::reduced_if_scarce(self.bytes_max as usize) as u64
     }
 }

@@ -105,6 +105,7 @@ pub fn post(manager: &mut Manager, silence: &mut PostedSilence, random: [u8; 16]
     match manager.silence(silence, random, now_ms) {
         Ok(id) => Ok(id.map(|id| Reply::ok(&json!({"silenceID": id})))),
         Err(error @ SilenceError::Unknown) => Err(Reply::refusal(404, error.to_string())),
+        Err(error @ SilenceError::NoMemory) => Err(Reply::refusal(503, error.to_string())),
         Err(error) => Err(Reply::refusal(400, error.to_string())),
     }
 }

@@ -91,6 +91,9 @@ pub enum SilenceError {
     /// This sender has used up its share of the quota for silences.
     #[error("this sender's quota for silences is used up; expire some, or use shorter comments and fewer or simpler regular expressions")]
     QuotaExceeded,
+    /// The same for the smaller share that a sender has while memory is scarce.
+    #[error("the node is near its memory_limit, and this sender has many or large silences; try again, or use shorter and simpler ones")]
+    NoMemory,
 }
 
 impl Silence {
