@@ -116,7 +116,9 @@ impl ShardState {
             let label_bytes = self.series.index().label_bytes(id);
             let mut head = HeadSamples::at_most(remaining_bytes / SAMPLE_BYTES);
             self.head.read(id, i64::MIN, i64::MAX, &mut head);
-            remaining_bytes = remaining_bytes.checked_sub(head.timestamps.len() * SAMPLE_BYTES + label_bytes)?;
+            // They are not copied, but the view keeps them after a seal.
+            let histogram_bytes: usize = head.histograms.iter().map(|histogram| size_of_val(histogram) + histogram.len()).sum();
+            remaining_bytes = remaining_bytes.checked_sub(head.timestamps.len() * SAMPLE_BYTES + label_bytes + histogram_bytes)?;
             before.tombstones.of_series(id).cut_parts(&std::mem::take(&mut head.parts), &mut head.timestamps, &mut head.values);
             Some(SeriesView { id, seed: self.hash_labels(id), head })
         };

@@ -23,7 +23,7 @@ use crate::labels::SeriesId;
 use crate::rocks::Caching;
 use crate::rollup::{self, Resolution};
 use crate::shard::applied::RollUpOrder;
-use crate::shard::compact::{MergedTables, Next, SeriesSamples};
+use crate::shard::compact::merged_tables::{MergedTables, Next};
 use crate::shard::lookups::filters::HA_REACH_MS;
 use crate::shard::seal::Frozen;
 use crate::shard::state::ShardState;
@@ -41,8 +41,6 @@ use crate::tombstones::{Tombstone, Tombstones};
 pub const ROLL_UP_DELAY_MS: i64 = 3_600_000 + HA_REACH_MS;
 
 const NONE: [bool; 2] = [false; 2];
-/// A series with more samples in a day is read hour by hour.
-const SERIES_SAMPLES_MAX: usize = 1 << 20;
 /// A day is rolled up without being measured first if there is room for this many times its raw bytes.
 const GROWTH_MAX: u64 = 32;
 
@@ -91,7 +89,7 @@ impl ShardState {
         }
         let mut encoder = Encoder::new();
         let kept = Resolution::ALL.map(|resolution| !self.is_past(day, now_ms, resolution));
-        let mut merged = MergedTables::open(self, &tables, &list.tombstones, SERIES_SAMPLES_MAX)?;
+        let mut merged = MergedTables::open(self, &tables, &list.tombstones)?;
         while let Some((_, rolled)) = roll_up_next(&mut merged, day, kept, should_continue)? {
             rollups::add_record_bytes(&mut encoder, day, &rolled, &mut bytes.rollups);
         }
@@ -228,7 +226,7 @@ impl ShardState {
                 rollups::remove_day(&self.db.rocks, self.owner, day)?;
             }
             let mut writer = RollupWriter::new(&self.db.rocks, job, self.owner, day, before.is_some());
-            let mut merged = MergedTables::open(self, &tables, tombstones, SERIES_SAMPLES_MAX)?;
+            let mut merged = MergedTables::open(self, &tables, tombstones)?;
             while let Some((series, rolled)) = roll_up_next(&mut merged, day, kept, should_continue)? {
                 writer.push(series, rolled)?;
             }
@@ -399,24 +397,27 @@ fn roll_up_next(
     kept: [bool; 2],
     should_continue: &dyn Fn() -> bool,
 ) -> Result<Option<((MetricId, SeriesId), RolledSeries)>> {
-    let mut rolled = RolledSeries::new(kept);
-    let mut add = |samples: &SeriesSamples| match should_continue() {
-        true => rolled.add(&samples.timestamps, &samples.values, &samples.histograms),
-        false => Err(closing()),
-    };
-    let series = match merged.read_next()? {
-        Next::End => return Ok(None),
-        Next::Series(series) => add(&merged.samples).map(|()| series)?,
-        Next::TooLarge(series) => {
-            // A bucket includes its end, so the day's first millisecond is in the last hour of the day before.
-            let hour_ms = Resolution::Hour.width_ms();
-            for end_ms in (0..=DAY_MS / hour_ms).map(|hour| base_of(day).saturating_add(hour * hour_ms)) {
-                merged.read_again(series, end_ms.saturating_sub(hour_ms - 1)..=end_ms)?;
-                add(&merged.samples)?;
-            }
-            series
+    let Some(Next { series, is_whole }) = merged.read_next()? else { return Ok(None) };
+    let (mut rolled, check) = (RolledSeries::new(kept), || should_continue().then_some(()).ok_or_else(closing));
+    if is_whole {
+        check()?;
+        rolled.add_floats(&merged.samples.timestamps, &merged.samples.values);
+        rolled.add_histograms(&merged.samples.histograms)?;
+    } else {
+        // A bucket includes its end, so the day's first millisecond is in the last hour of the day before.
+        let hour_ms = Resolution::Hour.width_ms();
+        for end_ms in (0..=DAY_MS / hour_ms).map(|hour| base_of(day).saturating_add(hour * hour_ms)) {
+            let (mut timestamps, mut values) = (Vec::new(), Vec::new());
+            merged.read_in_pieces(series, end_ms.saturating_sub(hour_ms - 1)..=end_ms, &mut |piece| {
+                check()?;
+                timestamps.extend_from_slice(&piece.timestamps);
+                values.extend_from_slice(&piece.values);
+                rolled.add_histograms(&piece.histograms).map(|()| true)
+            })?;
+            rolled.add_floats(&timestamps, &values);
         }
-    };
+    }
+    rolled.finish();
     Ok(Some((series, rolled)))
 }
 

@@ -180,7 +180,7 @@ impl<'a> Pass<'a> {
         loop {
             let held_bytes = self.writers.values().map(TableWriter::held_bytes).sum();
             let largest = self.writers.values_mut().max_by_key(|writer| writer.held_bytes());
-            let Some(largest) = largest.filter(|_| held_bytes > db.options.spill_bytes) else { return Ok(held_bytes) };
+            let Some(largest) = largest.filter(|_| held_bytes > db.options.spill_bytes_now()) else { return Ok(held_bytes) };
             self.input.job.write(largest.file_bytes(), || largest.spill(&db.rocks, &db.files))?;
         }
     }

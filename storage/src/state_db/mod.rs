@@ -72,6 +72,11 @@ pub struct EngineOptions {
 }
 
 impl EngineOptions {
+    /// [`Self::spill_bytes`], or less while memory is scarce.
+    pub(crate) fn spill_bytes_now(&self) -> usize {
+        model::heap::reduced_if_scarce(self.spill_bytes)
+    }
+
     /// The ages at which raw samples, 5m and 1h aggregates are dropped, in milliseconds.
     pub(crate) fn retentions_ms(&self) -> [i64; 3] {
         [self.history_ms(), self.rollups.five_minutes_ms, self.rollups.hour_ms]

@@ -26,49 +26,57 @@ pub(crate) struct RolledSeries {
     /// The aggregates of floats. Of histograms, the last of each interval and those around each reset of the counter, so that rates stay
     /// what they were.
     pub resolutions: Vec<(Resolution, Vec<RollupBucket>, KeptHistograms)>,
-    last_histogram: Option<Histogram>,
+    /// The last histogram so far, and whether it follows a reset. Whether it is kept depends on the next one.
+    undecided: Option<(HistogramSample, bool)>,
 }
 
 impl RolledSeries {
     /// `kept` says which resolutions are made, the finest first.
     pub fn new(kept: [bool; 2]) -> Self {
         let resolutions = Resolution::ALL.into_iter().filter(|resolution| kept[*resolution as usize]);
-        Self {
-            resolutions: resolutions.map(|resolution| (resolution, Vec::new(), KeptHistograms::default())).collect(),
-            last_histogram: None,
-        }
+        Self { resolutions: resolutions.map(|resolution| (resolution, Vec::new(), KeptHistograms::default())).collect(), undecided: None }
     }
 
-    /// Adds samples in the order of time. No interval may have samples in two pieces.
-    pub fn add(&mut self, times: &[i64], values: &[f64], histograms: &EncodedSamples) -> Result<()> {
+    /// Adds floats in the order of time. No interval may have floats in two pieces.
+    pub fn add_floats(&mut self, times: &[i64], values: &[f64]) {
         for (resolution, buckets, _) in &mut self.resolutions {
             rollup::fold(times, values, resolution.width_ms(), buckets);
         }
-        let mut samples = histograms.iter();
-        let mut next = samples.next().transpose()?;
-        let mut follows_reset =
-            self.last_histogram.as_ref().zip(next.as_ref()).is_some_and(|(before, (_, first))| has_reset(before, first));
-        while let Some((time_ms, histogram)) = next {
-            next = samples.next().transpose()?;
-            let precedes_reset = next.as_ref().is_some_and(|(_, after)| has_reset(&histogram, after));
-            let is_last_of = |resolution: Resolution| {
-                let bucket = |time_ms: i64| rollup::bucket_of(time_ms, resolution.width_ms());
-                next.as_ref().is_none_or(|(next_ms, _)| bucket(*next_ms) != bucket(time_ms))
-            };
-            for (resolution, _, kept) in &mut self.resolutions {
-                if histogram.is_stale() || !(is_last_of(*resolution) || follows_reset || precedes_reset) {
-                    continue;
-                }
-                if kept.bytes < HISTOGRAM_BYTES_MAX || is_last_of(Resolution::Hour) {
-                    kept.bytes += histogram.memory_bytes();
-                    kept.samples.push((time_ms, histogram.clone()));
-                } else {
-                    kept.is_incomplete = true;
-                }
+    }
+
+    /// Adds histograms in the order of time.
+    pub fn add_histograms(&mut self, histograms: &EncodedSamples) -> Result<()> {
+        histograms.iter().try_for_each(|sample| sample.map(|sample| self.advance(Some(sample))))
+    }
+
+    /// Must follow the last piece.
+    pub fn finish(&mut self) {
+        self.advance(None);
+    }
+
+    /// Keeps or drops the histogram before `next`.
+    fn advance(&mut self, next: Option<HistogramSample>) {
+        let Some(((time_ms, histogram), follows_reset)) = self.undecided.take() else {
+            self.undecided = next.map(|first| (first, false));
+            return;
+        };
+        let precedes_reset = next.as_ref().is_some_and(|(_, after)| has_reset(&histogram, after));
+        let is_last_of = |resolution: Resolution| {
+            let bucket = |time_ms: i64| rollup::bucket_of(time_ms, resolution.width_ms());
+            next.as_ref().is_none_or(|(next_ms, _)| bucket(*next_ms) != bucket(time_ms))
+        };
+        for (resolution, _, kept) in &mut self.resolutions {
+            if histogram.is_stale() || !(is_last_of(*resolution) || follows_reset || precedes_reset) {
+                continue;
             }
-            (self.last_histogram, follows_reset) = (Some(histogram), precedes_reset);
+            if kept.bytes < HISTOGRAM_BYTES_MAX || is_last_of(Resolution::Hour) {
+                kept.bytes += histogram.memory_bytes();
+                kept.samples.push((time_ms, histogram.clone()));
+            } else {
+                kept.is_incomplete = true;
+            }
         }
-        Ok(())
+        self.undecided = next.map(|next| (next, precedes_reset));
     }
 }
 

@@ -54,7 +54,8 @@ pub(crate) struct TableWriter {
     chunks: Vec<(ChunkPosition, Range<usize>)>,
     /// Chunks of histograms, likewise; several small ones of a series are one part.
     histograms: Vec<(ChunkPosition, Range<usize>)>,
-    /// The position of the last of them, even if it was spilled.
+    /// The position of the last chunk of each kind, even if it was spilled.
+    last_floats: Option<ChunkPosition>,
     last_histograms: Option<ChunkPosition>,
     /// See [`EngineOptions::spill_bytes`](crate::EngineOptions).
     spill_bytes: usize,
@@ -71,12 +72,13 @@ pub(crate) struct TableWriter {
 
 impl TableWriter {
     pub fn new(key: TableKey, spill_bytes: usize, shared_times: SharedTimesBudget) -> Self {
-        let (bytes, chunks, histograms, last_histograms, times, blocks, spilled) = Default::default();
+        let (bytes, chunks, histograms, last_floats, last_histograms, times, blocks, spilled) = Default::default();
         Self {
             key,
             bytes,
             chunks,
             histograms,
+            last_floats,
             last_histograms,
             spill_bytes,
             times,
@@ -89,14 +91,15 @@ impl TableWriter {
         }
     }
 
-    /// Adds all samples that a series has in this table.
+    /// Adds floats of a series. Those of one series must come one call after the other, in the order of time.
     pub fn push(&mut self, encoder: &mut Encoder, metric: MetricId, series: SeriesId, timestamps: &[i64], values: &[f64], hint: &mut Hint) {
         self.samples += timestamps.len() as u64;
         let chunks = timestamps.chunks(chunk::SAMPLES_MAX).zip(values.chunks(chunk::SAMPLES_MAX));
-        for (part, (timestamps, values)) in chunks.enumerate() {
+        for (timestamps, values) in chunks {
             let start = self.bytes.len();
             self.encode(encoder, timestamps, values, hint);
-            let place = ChunkPosition { metric, series, part: part as u16 };
+            let part = self.last_floats.filter(|last| last.series == series).map_or(0, |last| last.part.strict_add(1));
+            let place = *self.last_floats.insert(ChunkPosition { metric, series, part });
             self.chunks.push((place, start..self.bytes.len()));
         }
     }

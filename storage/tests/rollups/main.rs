@@ -6,6 +6,7 @@ mod world;
 mod life_cycle;
 mod interruptions;
 mod late_samples;
+mod dense_series;
 mod dry_runs;
 mod memory;
 mod table_memory;
