@@ -69,7 +69,7 @@ async fn open_log(folder: &Path, files: OpenFiles) -> anyhow::Result<Opened<LogD
             keeps_wal_on_open: free < usual.wal_bytes_max.min(part.saturating_mul(16)),
             open_files_max: files.for_log(),
             // Up to four exist while the disk is behind.
-            memtable_bytes: (memory_limiter::capped(usual.memtable_bytes, 64) as u64).min(part) as usize,
+            memtable_bytes: (memory_limiter::capped(usual.memtable_bytes, 128) as u64).min(part) as usize,
             wal_bytes_max: usual.wal_bytes_max.min(part.saturating_mul(4)),
             reclaim_bytes_min: usual.reclaim_bytes_min.min(part.saturating_mul(2)),
             ..usual
@@ -105,7 +105,7 @@ async fn open_state(settings: &Settings, files: OpenFiles) -> anyhow::Result<Ope
         open_files_max: files.for_state(),
         free_bytes_min: disk_space::free_bytes_min(settings.storage.space.free_bytes_min, disk_bytes),
         recent_bytes_max: memory_limiter::capped(usual.recent_bytes_max as usize, 8) as u64,
-        spill_bytes: memory_limiter::capped(usual.spill_bytes, 16),
+        spill_bytes: memory_limiter::capped(usual.spill_bytes, 32),
         // Stalled exports can keep dozens of readers.
         read_ahead_bytes: memory_limiter::capped(usual.read_ahead_bytes, 512),
         all_read_ahead_bytes: memory_limiter::capped(usual.all_read_ahead_bytes, 8),

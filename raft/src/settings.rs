@@ -43,7 +43,8 @@ pub struct Settings {
     pub append_bytes_max: u64,
     /// Recent entries of a group kept in memory for followers and for `apply`.
     pub log_cache_bytes_max: usize,
-    /// The log writer ends a batch at this size and fsyncs it. The meta group's image is written in parts of an eighth of it.
+    /// The log writer ends a batch at this size and fsyncs it. The meta group's image is written in parts of an eighth of it. Large
+    /// writes wait while four such batches wait for the disk.
     pub log_batch_bytes_max: usize,
 
     /// The head of a shard is sealed to disk when it holds this many samples,
@@ -67,7 +68,7 @@ pub struct Settings {
     /// How often these conditions are checked.
     pub seal_check_interval: Duration,
     /// A head that waits for its seal grows in steps of its limit, or of this size. After one step large writes wait, after two all writes,
-    /// and after three a follower refuses entries.
+    /// and after three a follower refuses entries. While memory is scarce, writes are slowed down as if it were half as large.
     pub head_step_bytes_min: u64,
     /// Log that is kept after a seal, so that followers that lag can catch up without a snapshot.
     pub log_retain_bytes: u64,
@@ -195,7 +196,8 @@ impl Settings {
         let samples = shard.head_longest_series().saturating_sub(self.seal_samples_of_one_series);
         // The limit reads the index, which costs a lock.
         let limit = (shard.head_bytes() > self.seal_bytes || samples > 0).then(|| self.seal_bytes_of(shard, is_scarce))?;
-        let step = limit.max(self.head_step_bytes_min);
+        let step = if is_scarce { self.head_step_bytes_min / 2 } else { self.head_step_bytes_min };
+        let step = step.max(self.seal_bytes_of(shard, false));
         Some((shard.head_bytes().saturating_sub(limit).max(samples.saturating_mul(step) / step_samples), step))
     }
 }

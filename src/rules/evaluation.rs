@@ -21,12 +21,12 @@ use super::metrics::RuleMetrics;
 use super::running_step::{
     INLINE_BYTES_MAX, INLINE_SAMPLES_MAX, RunningStep, added_bytes, alert_bytes, copied_bytes, hold_what_fits, size_in_samples,
 };
-use super::samples::{SampleWriter, staged_bytes};
+use super::samples::{SampleWriter, bucket_bytes, staged_bytes};
 use super::slots::{Flows, GroupUsage, Slots};
 use super::{ConfiguredLabels, SendAlerts};
 use crate::config::Consistency;
 use crate::coordination::store::BatchWriter;
-use crate::fairness::{Client, VirtualTimeQueue};
+use crate::fairness::{Client, Lease, VirtualTimeQueue};
 use crate::ingest::origin::{Origin, Origins, Protocol};
 use crate::ingest::write_report::WriteFailure;
 use crate::query::admission::Admission;
@@ -103,6 +103,8 @@ pub struct RuleOutcome {
     /// Whether an alert's state or value has changed, or the rule's health.
     pub has_changes: bool,
     pub samples: Vec<Sample>,
+    /// To be kept until the samples are written.
+    pub buckets: Option<Lease>,
     pub alerts: Vec<OutgoingAlert>,
 }
 
@@ -130,8 +132,13 @@ impl Evaluator {
         let result = Box::pin(self.query(RuleQuery::of(rule), (time_ms, since), timeout, &mut usage.queries)).await;
         let is_available = !matches!(result, Err(EvalError::Unavailable(_)));
         // Only a vector is measured and charged, so nothing else may be kept while the step waits.
-        let result = result.map_err(EvalError::text).and_then(vector).map(Value::Vector);
-        let found = if let Ok(Value::Vector(samples)) = &result { samples.len() } else { 0 };
+        let result = result.map_err(EvalError::text).and_then(vector);
+        let (found, mut buckets) = (result.as_ref().map_or(0, Vec::len), None);
+        let result = result.and_then(|samples| {
+            let recorded = samples.iter().filter(|_| !rule.definition.is_alert());
+            buckets = self.memory.hold_buckets(recorded.map(bucket_bytes).sum())?;
+            Ok(Value::Vector(samples))
+        });
         let before = state.take_rule(index);
         let (had_error, values) = (before.error.is_some(), shown_values(&before));
         let allowance = Arc::new(Mutex::new(memory.allow(index, timeout.min(self.queries.timeout()))));
@@ -151,7 +158,7 @@ impl Evaluator {
         memory.keep_error(index, &mut step.state.error);
         let has_changes = step.transition || step.state.error.is_some() != had_error || shown_values(&step.state) != values;
         state.put_rule(index, step.state);
-        RuleOutcome { is_available, has_transition: step.transition, has_changes, samples: step.samples, alerts: step.alerts }
+        RuleOutcome { is_available, has_transition: step.transition, has_changes, samples: step.samples, buckets, alerts: step.alerts }
     }
 
     /// Processes a query result. Templates can be slow and run queries, so they get a blocking thread.
@@ -342,7 +349,7 @@ impl Evaluator {
         let key = xxh3_64(text.as_bytes());
         let prepare = async || -> Result<_, QueryFailure> {
             let (admitted, is_recent) = (self.admission.enter(&Client::Node).await?, passed.elapsed() < BARRIER_AGE_MAX);
-            // Else quick rules would wait behind them for the slots of other nodes.
+            // Slow rules have their own queue on other nodes too, so that quick ones do not wait for them there.
             let admitted = if self.query_slots.is_slow(key) { admitted.in_queue("slow rules") } else { admitted };
             Ok((admitted, if is_recent { replicas.clone() } else { pass().await? }))
         };

@@ -19,6 +19,7 @@ use super::memory::GroupMemory;
 use super::metrics::GroupMetrics;
 use super::samples::{WrittenSeries, staged_bytes};
 use super::slots::GroupUsage;
+use crate::fairness::Lease;
 
 /// Buffered samples are flushed at this count or size, even if no later rule reads them.
 const UNWRITTEN_MAX: usize = 50_000;
@@ -125,6 +126,7 @@ impl GroupEvaluation {
             self.changes.alerts.append(&mut outcome.alerts);
             self.samples += outcome.samples.len();
             self.unwritten.add(index, rule, outcome.samples);
+            self.unwritten.buckets.extend(outcome.buckets);
             if !outcome.is_available {
                 // The remaining rules would time out too.
                 self.outage = Some(Outage::Queries);
@@ -188,6 +190,7 @@ struct Unwritten {
     /// The index, name and samples of each rule.
     rules: Vec<(usize, String, Vec<Sample>)>,
     names: HashSet<String>,
+    buckets: Vec<Lease>,
     count: usize,
     bytes: usize,
 }

@@ -31,12 +31,22 @@ pub struct RulesMemory {
     /// As much again, only for rules whose stored alerts leave too little of `budget` to evaluate them. A storm fills that on all nodes, and
     /// the groups of one that then fails would not be evaluated.
     failover: Arc<FairBudget>,
+    /// See [`Self::hold_buckets`].
+    buckets: Arc<Share>,
 }
 
 impl RulesMemory {
     pub fn new(bytes_max: usize) -> RulesMemory {
         let budget = || FairBudget::sharing_reserve(bytes_max, "rules.memory_bytes");
-        RulesMemory { budget: budget(), failover: budget() }
+        RulesMemory { budget: budget(), failover: budget(), buckets: FairBudget::new(usize::MAX, "memory_limit").share() }
+    }
+
+    /// For the histograms of a result, until they are written. A state has paid for them, but does not keep them, so the node may have
+    /// filled up since. Near `memory_limit` the results of all rules count together, and the largest are refused.
+    pub fn hold_buckets(&self, bytes: usize) -> Result<Option<Lease>, String> {
+        let mut lease = (bytes > 0).then(|| self.buckets.part().lease());
+        let grown = lease.as_mut().map_or(Ok(()), |lease| lease.grow(bytes));
+        grown.map(|()| lease).map_err(|refusal| format!("{refusal}; record fewer or smaller histograms"))
     }
 }
 

@@ -74,8 +74,12 @@ impl Part {
 
 /// The size of a sample in a write.
 pub fn staged_bytes(sample: &Sample) -> usize {
-    let buckets = if let SampleValue::Histogram(histogram) = &sample.value { histogram.size_in_samples() * 16 } else { 0 };
-    SAMPLE_BYTES + buckets + sample.labels.iter().map(|label| label.name.len() + label.value.len() + 2).sum::<usize>()
+    SAMPLE_BYTES + bucket_bytes(sample) + sample.labels.iter().map(|label| label.name.len() + label.value.len() + 2).sum::<usize>()
+}
+
+/// The size of a sample's histogram; 0 for a float.
+pub fn bucket_bytes(sample: &Sample) -> usize {
+    sample.value.histogram().map_or(0, |histogram| histogram.size_in_samples() * 16)
 }
 
 impl SampleWriter {

@@ -14,5 +14,6 @@ mod connections;
 mod rule_memory;
 mod scrape_connections;
 mod series_reserve;
+mod stores;
 mod unread_answers;
 mod writes;

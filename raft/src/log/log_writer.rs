@@ -30,8 +30,9 @@ use crate::types::{GroupId, TypeConfig};
 
 /// A part of a large value has at most 1/N of the maximum batch size.
 const PARTS_PER_BATCH: usize = 8;
-/// See [`LogWriter::is_behind`].
-const BACKLOG_BYTES_MAX: usize = 64 << 20;
+/// The limit of [`LogWriter::is_behind`] is so many batches, and at least so many bytes.
+const BACKLOG_BATCHES: usize = 4;
+const BACKLOG_BYTES_MIN: usize = 16 << 20;
 
 /// The notification to send when a request is durable.
 pub enum Completion {
@@ -140,7 +141,7 @@ impl LogWriter {
     /// Whether what waits for the disk takes over `factor` times its limit. Nothing else bounds it: the other replicas commit entries
     /// without this one's sync, even if it leads.
     pub fn is_behind(&self, factor: usize) -> bool {
-        self.backlog.bytes.load(Ordering::Relaxed) > factor * BACKLOG_BYTES_MAX
+        self.backlog.bytes.load(Ordering::Relaxed) > factor * (self.part_bytes * PARTS_PER_BATCH * BACKLOG_BATCHES).max(BACKLOG_BYTES_MIN)
     }
 
     /// How long the oldest request that is not yet durable has waited.
