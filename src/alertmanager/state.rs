@@ -34,6 +34,8 @@ const _: () = assert!(STORED_BYTES_MAX + history::BYTES_MAX + 2 * VALUE_BYTES_MA
 const STORE_BYTES_MAX: usize = TOTAL_BYTES_MAX - (4 << 20);
 /// The limit for direct receivers: addresses that rules name in `__notify__`. Each adds a route.
 const DIRECT_MAX: usize = 1000;
+/// The last quarter of them is for alert names with fewer than this: a rule may make its addresses from labels, which writers choose.
+const DIRECT_OF_NAME_MAX: usize = 10;
 /// An address is kept for this long after a batch has named it, because the batch's alerts reach the manager later, in parts.
 const DIRECT_KEPT_MS: u64 = 600_000;
 /// The minimum interval at which all alerts are scanned for addresses that none of them names.
@@ -76,8 +78,9 @@ pub struct ManagerState {
     /// The addresses of direct receivers, by name.
     direct: BTreeMap<String, String>,
     direct_changed: bool,
-    /// When a batch last named each of them, and when unused ones were last looked for.
-    direct_named_ms: BTreeMap<String, i64>,
+    /// When a batch last named each of them, and the hash of that alert's name.
+    direct_named: BTreeMap<String, (i64, u64)>,
+    /// When unused ones were last looked for.
     direct_scanned_ms: i64,
     full_warnings: RateLimitedLog,
 }
@@ -124,7 +127,7 @@ impl ManagerState {
             files,
             direct,
             direct_changed: false,
-            direct_named_ms: BTreeMap::new(),
+            direct_named: BTreeMap::new(),
             direct_scanned_ms: i64::MIN,
             full_warnings: RateLimitedLog::default(),
         })
@@ -187,9 +190,10 @@ impl ManagerState {
                 continue;
             };
             // Once for each address, because a rule may have many alerts.
-            let name = names
-                .entry(address.to_owned())
-                .or_insert_with(|| self.add_direct(address, &mut extended, now_ms).map_err(|cause| refusals.push(cause)));
+            let name = names.entry(address.to_owned()).or_insert_with(|| {
+                let alert_name = xxhash_rust::xxh3::xxh3_64(alert.labels.get("alertname").as_bytes());
+                self.add_direct(address, alert_name, &mut extended, now_ms).map_err(|cause| refusals.push(cause))
+            });
             match name {
                 Ok(name) => {
                     alert.labels.put(NOTIFY_LABEL, name.clone());
@@ -211,29 +215,30 @@ impl ManagerState {
 
     /// Returns the name of an address's receiver. A new one is added to `extended`, a copy of the manager's configuration. Only addresses
     /// that fit into it are stored, so that the next leader has the same receivers.
-    fn add_direct(&mut self, address: &str, extended: &mut Option<Config>, now_ms: i64) -> Result<String, String> {
+    fn add_direct(&mut self, address: &str, alert_name: u64, extended: &mut Option<Config>, now_ms: i64) -> Result<String, String> {
         let name = direct_name(address);
         if !self.direct.contains_key(&name) {
-            let mut room = self.check_direct(address, extended.as_ref());
+            let mut room = self.check_direct(address, alert_name, extended.as_ref());
             // Making room routes all alerts again, which an invalid address is not worth.
             let is_full = room.is_err() && (self.direct.len() >= DIRECT_MAX || self.config.check_direct(address).is_ok());
             if is_full && self.remove_unused_direct(now_ms) {
                 // The reload has included its receivers.
                 *extended = None;
-                room = self.check_direct(address, None);
+                room = self.check_direct(address, alert_name, None);
             }
             let added = room.and_then(|()| extended.get_or_insert_with(|| self.manager.config().clone()).add_direct(address));
             added.map_err(|cause| format!("notify {name:.200}: {cause}"))?;
             self.direct.insert(name.clone(), address.to_owned());
             self.direct_changed = true;
         }
-        self.direct_named_ms.insert(name.clone(), now_ms);
+        self.direct_named.insert(name.clone(), (now_ms, alert_name));
         Ok(name)
     }
 
-    fn check_direct(&self, address: &str, extended: Option<&Config>) -> Result<(), String> {
-        if self.direct.len() >= DIRECT_MAX {
-            return Err(format!("rules name {DIRECT_MAX} addresses already; name a receiver of the configuration instead"));
+    fn check_direct(&self, address: &str, alert_name: u64, extended: Option<&Config>) -> Result<(), String> {
+        let (count, mut of_name) = (self.direct.len(), self.direct_named.values().filter(|(_, name)| *name == alert_name));
+        if count >= DIRECT_MAX || count >= DIRECT_MAX / 4 * 3 && of_name.nth(DIRECT_OF_NAME_MAX - 1).is_some() {
+            return Err(format!("rules name {count} addresses already; name a receiver of the configuration instead"));
         }
         extended.unwrap_or(self.manager.config()).check_direct(address)
     }
@@ -244,10 +249,10 @@ impl ManagerState {
             return false;
         }
         self.direct_scanned_ms = now_ms;
-        self.direct_named_ms.retain(|_, named_ms| now_ms.abs_diff(*named_ms) < DIRECT_KEPT_MS);
+        self.direct_named.retain(|_, (named_ms, _)| now_ms.abs_diff(*named_ms) < DIRECT_KEPT_MS);
         let used: BTreeSet<&str> = self.manager.alerts().filter_map(|(_, alert)| alert.labels.find(NOTIFY_LABEL)).collect();
         let before = self.direct.len();
-        self.direct.retain(|name, _| used.contains(name.as_str()) || self.direct_named_ms.contains_key(name));
+        self.direct.retain(|name, _| used.contains(name.as_str()) || self.direct_named.contains_key(name));
         if self.direct.len() == before {
             return false;
         }
@@ -586,7 +591,20 @@ mod tests {
     }
 
     fn to_addresses(numbers: std::ops::Range<usize>) -> Vec<PostedAlert> {
-        numbers.map(|number| alert(&format!("http://hooks.test/{number}"))).collect()
+        let of_own_rule = |number: usize| {
+            let mut alert = alert(&format!("http://hooks.test/{number}"));
+            alert.labels.put("alertname", format!("Rule{number}"));
+            alert
+        };
+        numbers.map(of_own_rule).collect()
+    }
+
+    #[test]
+    fn a_rule_with_very_many_addresses_leaves_some_to_other_rules() {
+        let mut state = state();
+        let of_one_rule = (0..2 * DIRECT_MAX).map(|number| alert(&format!("http://chosen.test/{number}"))).collect();
+        assert!(!post(&mut state, of_one_rule, 1_000).is_empty());
+        assert_eq!(post(&mut state, to_addresses(0..100), 1_000), Vec::<String>::new());
     }
 
     #[test]
