@@ -66,11 +66,11 @@ pub enum RouteLabels {
 }
 
 const TEXT_TOO_LONG: &str = "the text is longer than";
-const TAKES_TOO_MUCH: &str = "the template takes more than";
+const OVER_LIMIT: &str = "the template takes more than";
 
 /// Whether a template failed because of the size of its data, and so may succeed with less.
 pub fn is_too_large(error: &str) -> bool {
-    error.contains(TEXT_TOO_LONG) || error.contains(TAKES_TOO_MUCH)
+    error.contains(TEXT_TOO_LONG) || error.contains(OVER_LIMIT)
 }
 
 /// Bounds on one rendering.
@@ -189,7 +189,7 @@ impl SharedBudget {
         let steps = work.steps.get().min(work.limits.steps_max + 1) + rendered.as_ref().map_or(0, String::len) / SCANNED_BYTES_PER_STEP;
         self.steps_left.set(self.steps_left.get().min(allowed.saturating_sub(steps.max(work.compile_steps.get()))));
         if steps > allowed {
-            return Err(format!("{TAKES_TOO_MUCH} is left of the steps for all templates together; use fewer or simpler ones"));
+            return Err(format!("{OVER_LIMIT} is left of the steps for all templates together; use fewer or simpler ones"));
         }
         Ok(rendered)
     }
@@ -239,7 +239,7 @@ impl Work {
     /// Fails if the rendering holds too much memory, as measured.
     pub fn check_allocated(&self) -> Result<(), String> {
         match usize::try_from(heap::held_by_thread().wrapping_sub(self.held_before)) {
-            Ok(bytes) if bytes > self.allocated_max => Err(format!("{TAKES_TOO_MUCH} {} bytes of memory", self.allocated_max)),
+            Ok(bytes) if bytes > self.allocated_max => Err(format!("{OVER_LIMIT} {} bytes of memory", self.allocated_max)),
             _ => Ok(()),
         }
     }
@@ -261,7 +261,7 @@ impl Work {
     pub fn spend(&self, steps: usize) -> Result<(), String> {
         self.steps.set(self.steps.get().saturating_add(steps));
         if self.steps.get() > self.limits.steps_max {
-            return Err(format!("{TAKES_TOO_MUCH} {} steps", self.limits.steps_max));
+            return Err(format!("{OVER_LIMIT} {} steps", self.limits.steps_max));
         }
         Ok(())
     }

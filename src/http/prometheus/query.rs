@@ -62,7 +62,7 @@ pub async fn range(
 
 /// `GET`, `POST /api/v1/format_query`
 pub async fn format(State(app): State<Arc<App>>, params: Params) -> Result<Response, Failure> {
-    /// Two bytes can become a line with 500 of indentation.
+    /// In a deeply nested query, an argument of two bytes is printed on its own line, indented by 500 spaces.
     const PRINTED_BYTES_PER_BYTE: usize = 256;
     let expression = parse_to_print(&app, &params, PRINTED_BYTES_PER_BYTE)?;
     Ok(envelope::small(&promql::pretty(&expression).into()))
