@@ -102,6 +102,8 @@ async fn open_state(settings: &Settings, files: OpenFiles) -> anyhow::Result<Ope
         },
         block_cache_bytes: settings.storage.block_cache,
         exemplars_max: settings.storage.exemplars_max,
+        // They never expire, and a seal copies them twice.
+        metadata_bytes_max: memory_limiter::capped(usual.metadata_bytes_max, 128),
         open_files_max: files.for_state(),
         free_bytes_min: disk_space::free_bytes_min(settings.storage.space.free_bytes_min, disk_bytes),
         recent_bytes_max: memory_limiter::capped(usual.recent_bytes_max as usize, 8) as u64,

@@ -312,7 +312,7 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
 /// hold too. So memory is scarce on all nodes at about the same time.
 fn keep_memory_for_alerts(node: &Arc<Node>) {
     /// The leader's memory for each byte of the alert manager's documents.
-    const DECODED_FACTOR: usize = 3;
+    const DECODED_FACTOR: usize = 2;
     let node = Arc::downgrade(node);
     memory_limiter::keep_free_with(move || {
         let follower = node.upgrade().filter(|node| !node.leads_meta());

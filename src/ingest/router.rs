@@ -183,25 +183,9 @@ impl Router {
         let start = Instant::now();
         routed.refuse_out_of_bounds();
         routed.refuse_exemplars();
-        if model::heap::is_scarce() {
-            self.limit_new_metadata(routed);
-        }
         let batches = routed.encode(conflicts, memory, |metadata| !self.sent_metadata.knows(metadata));
         self.metrics.ingest.route.observe_since(start);
         batches
-    }
-
-    /// Metadata never expires, and `apply` must not depend on a node's memory. So it is limited for local replicas before it is sent.
-    fn limit_new_metadata(&self, routed: &mut Routed) {
-        /// For one request: the replica does not know of others that are under way.
-        const NEW_BYTES_MAX: usize = 1 << 20;
-        let mut new_bytes = 0;
-        routed.refuse_metadata(|shard, metadata| {
-            let replica = self.node.replica_for_estimates(shard).filter(|_| !self.sent_metadata.knows(metadata));
-            let (bytes, free_bytes) = replica.map_or_default(|replica| replica.reader().metadata_growth(metadata));
-            new_bytes += bytes;
-            bytes == 0 || new_bytes <= free_bytes.min(NEW_BYTES_MAX)
-        });
     }
 
     /// Encodes a shard's part with labels, after the shard has reported unknown ids: their series were removed.

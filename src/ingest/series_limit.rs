@@ -24,6 +24,8 @@ pub const OVER_LIMIT: SeriesId = UNKNOWN_SERIES - 1;
 const RESERVE_DIVISOR: usize = 4;
 /// A sender's allowance is `ingest.series_bytes_max`, or its default if that is less, divided by this.
 const ALLOWANCE_DIVISOR: usize = 64;
+/// During a [`memory_limiter::shortage`], series may grow by `memory_limit` divided by this. So a short peak refuses none.
+const SHORTAGE_DIVISOR: usize = 64;
 /// A series with a sample within this time is active. The time is widened to the UTC days that it touches.
 const ACTIVE_WINDOW_MS: i64 = 3_600_000;
 /// A selector's count that takes more CPU time is not repeated for each write.
@@ -63,13 +65,16 @@ impl SlowCounts {
 pub struct SeriesLimits {
     slow_counts: SlowCounts,
     allowances: Arc<Allowances>,
+    /// The last [`memory_limiter::shortage`] in which there were new series, and the bytes of all series before those.
+    before_shortage: Mutex<(u64, usize)>,
     settings: SeriesLimitSettings,
 }
 
 impl SeriesLimits {
     pub fn new(settings: SeriesLimitSettings) -> SeriesLimits {
         let allowance = memory_limiter::capped(settings.series_bytes_max, 3) / ALLOWANCE_DIVISOR;
-        SeriesLimits { slow_counts: SlowCounts::default(), allowances: Arc::new(Allowances::new(allowance)), settings }
+        let (slow_counts, before_shortage) = Default::default();
+        SeriesLimits { slow_counts, allowances: Arc::new(Allowances::new(allowance)), before_shortage, settings }
     }
 
     fn reserve_bytes(&self) -> f64 {
@@ -124,12 +129,23 @@ impl SeriesLimits {
 
     /// See [`ReserveLevel::used`]. `None` while this node's series are within `ingest.series_bytes_max`, and the process has memory.
     pub fn reserve_used(&self, node: &Node) -> Option<f64> {
-        let used = node.series_bytes().checked_sub(self.settings.series_bytes_max).map(|excess| excess as f64 / self.reserve_bytes());
-        match (memory_limiter::admits_no_series(), memory_limiter::is_exhausted()) {
+        let bytes = node.series_bytes();
+        let used = bytes.checked_sub(self.settings.series_bytes_max).map(|excess| excess as f64 / self.reserve_bytes());
+        match (memory_limiter::admits_no_series(), memory_limiter::is_exhausted() || self.have_outgrown_shortage(bytes)) {
             (true, _) => Some(1.0),
             (_, true) => Some(used.unwrap_or(0.0).max(FREE_PART)),
             _ => used,
         }
+    }
+
+    /// Series are never given back. If they came last and filled the node to its soft limit, nothing would be left for seals and the log.
+    fn have_outgrown_shortage(&self, bytes: usize) -> bool {
+        let Some(shortage) = memory_limiter::shortage() else { return false };
+        let mut before = self.before_shortage.lock();
+        if before.0 != shortage {
+            *before = (shortage, bytes);
+        }
+        bytes.saturating_sub(before.1) > memory_limiter::limit() / SHORTAGE_DIVISOR
     }
 
     /// Whether samples may be older than [`crate::ingest::bounds::Bounds::while_full`] allows.

@@ -7,14 +7,14 @@
 //!
 //! Memory that outlives requests has no holder, and its estimates miss what libraries and the allocator keep. So the measurement acts on it
 //! too. From [`heap::is_scarce`] on, heads are sealed earlier, connections with large buffers are closed, and caches and stores grow
-//! only as far as [`heap::reduced_if_scarce`] says. If that does not suffice ([`is_exhausted`]), new series are refused. Their samples are
-//! then lost, so reads must not cause that: they are ended. That does not rely on what they have counted; see [`Pressure`].
+//! only as far as [`heap::reduced_if_scarce`] says. If that does not suffice ([`shortage`], [`is_exhausted`]), new series are refused. Their
+//! samples are then lost, so reads must not cause that: they are ended. That does not rely on what they have counted; see [`Pressure`].
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use model::heap;
@@ -39,6 +39,8 @@ static LIMIT: OnceLock<usize> = OnceLock::new();
 static IS_EXHAUSTED: AtomicBool = AtomicBool::new(false);
 static ADMITS_NO_SERIES: AtomicBool = AtomicBool::new(false);
 static MUST_END_READS: AtomicBool = AtomicBool::new(false);
+/// Counts the beginnings and ends of shortages, so it is odd during one.
+static SHORTAGE: AtomicU64 = AtomicU64::new(0);
 /// Notified every [`RECHECK_INTERVAL`] while the process is above the soft limit.
 static ABOVE_SOFT_LIMIT: Notify = Notify::const_new();
 static HELD_BY_READS: OnceLock<Box<dyn Fn() -> usize + Send + Sync>> = OnceLock::new();
@@ -63,6 +65,11 @@ pub fn cores() -> usize {
 /// above the hard limit.
 pub fn is_exhausted() -> bool {
     IS_EXHAUSTED.load(Ordering::Relaxed)
+}
+
+/// While memory is scarce even without reads, a number that stays the same until that ends.
+pub fn shortage() -> Option<u64> {
+    Some(SHORTAGE.load(Ordering::Relaxed)).filter(|number| number % 2 == 1)
 }
 
 /// Whether no series is exempt from [`is_exhausted`]: even without its reads, the process has been above the hard limit for [`PEAK_TIME`],
@@ -121,9 +128,11 @@ pub fn start(limit: usize) -> io::Result<()> {
         loop {
             let used = anonymous_bytes(&statm).unwrap_or(0);
             heap::set_holder_bytes_max(holder_bytes_max(limit, used));
-            heap::set_scarce(used + KEPT_FREE.get().map_or(0, |bytes| bytes()) > soft_limit(limit) - limit / 16);
+            let [reads, kept_free] = [&HELD_BY_READS, &KEPT_FREE].map(|bytes| bytes.get().map_or(0, |bytes| bytes()));
+            let is_scarce = |used: usize| used + kept_free > soft_limit(limit) - limit / 16;
+            heap::set_scarce(is_scarce(used));
             limit_search_caches();
-            let reads = HELD_BY_READS.get().map_or(0, |held| held());
+            SHORTAGE.fetch_add(u64::from(is_scarce(used.saturating_sub(reads)) != shortage().is_some()), Ordering::Relaxed);
             pressure.update(used, reads, Instant::now());
             ADMITS_NO_SERIES.store(pressure.admits_no_series, Ordering::Relaxed);
             IS_EXHAUSTED.store(pressure.is_exhausted, Ordering::Relaxed);

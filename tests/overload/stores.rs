@@ -1,8 +1,12 @@
 //! The stores of a node have limits that add up to more than a small node has. In whichever order a client fills them, the later ones
 //! stay small.
 
+use std::net::IpAddr;
+use std::time::Duration;
+
+use reqwest::Method;
 use serde_json::json;
-use tern_jepsen::client::{Answer, Client, RemoteWriteVersion};
+use tern_jepsen::client::{Answer, Client, RemoteWriteVersion, http_builder};
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::remote_write_messages::{BucketSpan, Count, Histogram};
 use tern_jepsen::wait;
@@ -16,21 +20,24 @@ use crate::support::*;
 const LIMIT_MIB: u64 = 1024;
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
 
-/// A node of [`LIMIT_MIB`] that is so full of series that its memory is scarce.
+/// A node of [`LIMIT_MIB`] that is so full of series that its memory is scarce, and takes no more.
 async fn filled_node() -> anyhow::Result<(Cluster, Client)> {
-    let cluster =
-        Cluster::start_with(TERN, 1, &["--memory-limit", &format!("{LIMIT_MIB}MiB"), "--ingest-series-bytes-max", "16GiB"]).await?;
-    let (client, padding) = (cluster.client(1), "x".repeat(16_000));
-    for number in 0..615 {
+    let flags = ["--memory-limit", &format!("{LIMIT_MIB}MiB"), "--ingest-series-bytes-max", "16GiB"];
+    let cluster = Cluster::start_with(TERN, 1, &flags).await?;
+    // Another address, so that the test's own client keeps its allowance of new series.
+    let (filler, padding) = (http_builder().local_address(IpAddr::from([127, 0, 0, 2])).build()?, "x".repeat(16_000));
+    let (url, mut refusals) = (format!("http://{}/api/v1/import/prometheus", cluster.node(1)?.http.address()), 0);
+    for number in 0..1000 {
         let lines = String::from_iter((0..50).map(|series| format!("m{{l=\"{number} {series} {padding}\"}} 1\n")));
-        // A seal may take the node past its hard limit for a moment.
-        let write = async || {
-            let answer = client.post("/api/v1/import/prometheus", &[], lines.clone()).await.map_err(|error| error.to_string())?;
-            (answer.status == 204).then_some(()).ok_or_else(|| answer.text())
-        };
-        wait::until("room for more series", LIMIT, write).await?;
+        refusals = if filler.post(&url).body(lines).send().await?.status() == 204 { 0 } else { refusals + 1 };
+        // The first refusal may be due to a seal, or to memory that the allocator has not yet returned.
+        if refusals > 3 {
+            let client = cluster.client(1);
+            return Ok((cluster, client));
+        }
+        tokio::time::sleep(Duration::from_secs(u64::from(refusals > 0))).await;
     }
-    Ok((cluster, client))
+    anyhow::bail!("the node took 800 MB of labels")
 }
 
 fn finish(cluster: Cluster) -> TestResult {
@@ -45,28 +52,38 @@ async fn refused_within(requests_max: usize, send: impl AsyncFn(usize) -> Result
         if number > 0 && answer.status == 503 && answer.text().contains("memory_limit") {
             return Ok(());
         }
-        assert!(answer.status < 300, "request {number}: {} {:.300}", answer.status, answer.text());
+        // A pushed group is kept even if its series are refused.
+        let is_accepted = answer.status < 300 || answer.text().contains("takes no more series");
+        assert!(is_accepted, "request {number}: {} {:.300}", answer.status, answer.text());
     }
     anyhow::bail!("all {requests_max} requests were accepted")
 }
 
 #[tokio::test]
-async fn help_texts_stop_growing_on_a_full_node_and_their_samples_are_stored() -> TestResult {
-    let ((cluster, client), help) = (filled_node().await?, "h".repeat(4000));
-    let write = async |number: usize| {
-        let lines = String::from_iter((0..50).map(|metric| format!("# HELP m{number}_{metric} {help}\n# TYPE m{number}_{metric} gauge\n")));
-        client.post("/api/v1/import/prometheus", &[], format!("{lines}last {number}\n")).await
-    };
-    let warnings = async || anyhow::Ok(client.get("/api/v1/status/refused_samples", &[]).await?.text());
-    for number in 0..160 {
-        expect_status(&write(number).await?, 204);
-        assert!(number != 50 || !warnings().await?.contains("type and help"), "a quarter is always free");
-    }
-    assert!(warnings().await?.contains("are not stored: this node is near its memory_limit"));
-    assert_eq!(client.number("last", scraping::now()).await?, Some(159.0));
-    let stored = client.get("/api/v1/metadata", &[("metric", "m159_49")]).await?.data()?;
-    assert_eq!(stored, json!({}));
+async fn series_stop_growing_before_the_soft_limit() -> TestResult {
+    let (cluster, client) = filled_node().await?;
+    let page = client.get("/metrics", &[]).await?.text();
+    let series_bytes: f64 = page.lines().find_map(|line| line.strip_prefix("tern_ingest_series_bytes ")).unwrap_or_default().parse()?;
+    assert!((500..640).contains(&(series_bytes as u64 >> 20)), "{series_bytes}");
     finish(cluster)
+}
+
+#[tokio::test]
+async fn a_small_node_keeps_fewer_help_texts_and_saved_documents() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--memory-limit", "512MiB"]).await?;
+    let (client, text) = (cluster.client(1), "x".repeat(4000));
+    for number in 0..80 {
+        let lines = String::from_iter((0..50).map(|metric| format!("# HELP m{number}_{metric} {text}\n")));
+        expect_status(&client.post("/api/v1/import/prometheus", &[], format!("{lines}last {number}\n")).await?, 204);
+    }
+    assert!(client.get("/api/v1/status/refused_samples", &[]).await?.text().contains("a 128th of memory_limit"));
+    let stored = client.get("/api/v1/metadata", &[]).await?.data()?.as_object().map_or(0, |metrics| metrics.len());
+    assert!((2900..3100).contains(&stored), "{stored} help texts");
+    let document = json!(text.repeat(200)).to_string().into_bytes();
+    for (number, status) in [(0, 200), (1, 200), (2, 200), (3, 200), (4, 200), (5, 400), (0, 200)] {
+        expect_status(&client.request(Method::PUT, &format!("/api/v1/saved/query/{number}"), &JSON, document.clone()).await?, status);
+    }
+    cluster.finish()
 }
 
 #[tokio::test]
@@ -80,7 +97,7 @@ async fn silences_documents_pushes_and_rules_stop_growing_on_a_full_node() -> Te
     let pushed = String::from_iter((0..12).map(|series| format!("p{{l=\"{series} {}\"}} 1\n", &text[..16_000])));
     refused_within(60, async |number| client.post(&format!("/metrics/job/{number}"), &[], pushed.clone()).await).await?;
     let document = json!(text).to_string().into_bytes();
-    let save = async |number| client.request(reqwest::Method::PUT, &format!("/api/v1/saved/query/{number}"), &JSON, document.clone()).await;
+    let save = async |number| client.request(Method::PUT, &format!("/api/v1/kv/d{number}"), &JSON, document.clone()).await;
     refused_within(130, save).await?;
     expect_status(&save(0).await?, 200);
     let rules = vec![json!({"record": "a", "expr": (["a"; 100].join("+"))}); 50];

@@ -17,11 +17,12 @@ use crate::http::admission::Read;
 use crate::http::failure::{Failure, Kind};
 use crate::http::prometheus::envelope::{ResponseAnnotations, success, write_array};
 use crate::http::transport::body::Received;
+use crate::system::memory_limiter;
 
 const KINDS: [&str; 2] = ["query", "dashboard"];
 /// In bytes of UTF-8. A name may be in any script.
 const NAME_BYTES_MAX: usize = 100;
-/// Limit on all documents together: the store also holds alert state.
+/// Limit on all documents together: the store also holds alert state. Small nodes allow less.
 const ALL_BYTES_MAX: usize = 32 << 20;
 /// Overhead of a document: its key and its entry in the store.
 const DOCUMENT_BYTES: usize = 1 << 10;
@@ -82,8 +83,9 @@ pub async fn write(
         .filter(|(other, _)| **other != *key)
         .map(|(_, entry)| entry.value.len() + DOCUMENT_BYTES)
         .sum::<usize>();
-    if others + value.len() > ALL_BYTES_MAX {
-        let most = ALL_BYTES_MAX >> 20;
+    let (bytes_max, before) = (memory_limiter::capped(ALL_BYTES_MAX, 128), app.node.meta().kv.get(&key).map(|entry| entry.value.len()));
+    if others + value.len() > bytes_max && Some(value.len()) > before {
+        let most = bytes_max >> 20;
         return Err(Failure::bad_data(format!("saved queries and dashboards take {most} MiB together at most; delete some")));
     }
     check_json(&value).map_err(|error| Failure::bad_data(format!("the value must be JSON in UTF-8: {error}")))?;

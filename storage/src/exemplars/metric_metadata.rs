@@ -1,7 +1,7 @@
 //! The metadata of a shard's metrics: for each metric its distinct entries, the latest first.
 //!
-//! Targets may report different metadata for one metric; a few variants are kept. Entries beyond the limits are refused, on every replica
-//! alike.
+//! Targets may report different metadata for one metric; a few variants are kept. Entries beyond the limits are refused, alike on
+//! all replicas with the same options.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -16,8 +16,6 @@ use crate::exemplar::Metadata;
 const ENTRIES_MAX: usize = 8;
 /// Metrics of one shard.
 const METRICS_MAX: usize = 100_000;
-/// All entries of one shard.
-const BYTES_MAX: usize = 32 << 20;
 /// The memory of an entry beside its texts. A constant, so that replicas on different platforms refuse the same entries.
 const ENTRY_BYTES: usize = 160;
 
@@ -30,28 +28,17 @@ pub(crate) struct MetricMetadata {
 
 impl MetricMetadata {
     /// Whether the entry is there already, or fits within the limits.
-    pub fn has_capacity_for(&self, metadata: &Metadata) -> bool {
-        let fits = |key_bytes| self.bytes + key_bytes + entry_bytes(metadata) <= BYTES_MAX;
+    pub fn has_capacity_for(&self, metadata: &Metadata, bytes_max: usize) -> bool {
+        let fits = |key_bytes| self.bytes + key_bytes + entry_bytes(metadata) <= bytes_max;
         match self.metrics.get(&metadata.metric) {
             Some(entries) => fits(0) || entries.iter().any(|entry| **entry == *metadata),
             None => fits(metadata.metric.len()) && self.metrics.len() < METRICS_MAX,
         }
     }
 
-    /// The bytes that [`Self::push`] would add at most: 0 if the entry is there already.
-    pub fn growth(&self, metadata: &Metadata) -> usize {
-        let is_there = self.metrics.get(&metadata.metric).is_some_and(|entries| entries.iter().any(|entry| **entry == *metadata));
-        if is_there { 0 } else { metadata.metric.len() + entry_bytes(metadata) }
-    }
-
-    /// How many more bytes this node's memory allows now. Replicas differ in this, so [`Self::push`] ignores it.
-    pub fn free_bytes(&self) -> usize {
-        model::heap::reduced_if_scarce(BYTES_MAX).saturating_sub(self.bytes)
-    }
-
     /// Adds one entry; returns whether anything changed.
-    pub fn push(&mut self, metadata: &Metadata) -> bool {
-        if !self.has_capacity_for(metadata) {
+    pub fn push(&mut self, metadata: &Metadata, bytes_max: usize) -> bool {
+        if !self.has_capacity_for(metadata, bytes_max) {
             return false;
         }
         let entries = self.metrics.entry(metadata.metric.clone()).or_default();
@@ -95,12 +82,12 @@ impl MetricMetadata {
         self.metrics.values().flat_map(|entries| entries.iter().rev()).for_each(|entry| records::put_metadata(out, entry));
     }
 
-    /// Reads what `encode` wrote.
+    /// Reads what `encode` wrote, whatever the limit in bytes is now.
     pub fn decode(cursor: &mut Cursor<'_>) -> Result<Self> {
         let count = cursor.count(cursor.rest().len())?;
         let mut found = Self::default();
         for _ in 0..count {
-            found.push(&records::read_metadata_entry(cursor)?);
+            found.push(&records::read_metadata_entry(cursor)?, usize::MAX);
         }
         Ok(found)
     }
@@ -114,6 +101,8 @@ fn entry_bytes(metadata: &Metadata) -> usize {
 mod tests {
     use super::*;
 
+    const BYTES_MAX: usize = 32 << 20;
+
     fn entry(metric: &str, help: impl std::fmt::Display) -> Arc<Metadata> {
         Arc::new(Metadata { metric: metric.into(), help: help.to_string(), ..Metadata::default() })
     }
@@ -121,7 +110,8 @@ mod tests {
     #[test]
     fn long_texts_are_bounded_in_bytes_also_after_a_restart() {
         let (mut metadata, help) = (MetricMetadata::default(), "x".repeat(4000));
-        let kept = (0..10_000).filter(|number| metadata.push(&entry(&format!("m{}", number / 2), format!("{number}{help}")))).count();
+        let kept =
+            (0..10_000).filter(|number| metadata.push(&entry(&format!("m{}", number / 2), format!("{number}{help}")), BYTES_MAX)).count();
         assert!((8000..8400).contains(&kept), "{kept}");
         let mut bytes = Vec::new();
         metadata.encode(&mut bytes);
@@ -131,18 +121,22 @@ mod tests {
     #[test]
     fn a_name_counts_in_its_entry_and_as_its_key() {
         let mut metadata = MetricMetadata::default();
-        let kept = (0..40_000).filter(|number| metadata.push(&entry(&format!("{number:01000}"), ""))).count();
+        let kept = (0..40_000).filter(|number| metadata.push(&entry(&format!("{number:01000}"), ""), BYTES_MAX)).count();
         assert_eq!(kept, BYTES_MAX / (ENTRY_BYTES + 2000));
     }
 
     #[test]
     fn the_latest_comes_first_and_few_are_kept() {
         let mut metadata = MetricMetadata::default();
-        assert!(metadata.push(&entry("up", "a")) && metadata.push(&entry("up", "b")) && metadata.push(&entry("down", "c")));
-        assert!(!metadata.push(&entry("up", "b")), "the latest once more");
-        assert!(metadata.push(&entry("up", "a")));
+        assert!(
+            metadata.push(&entry("up", "a"), BYTES_MAX)
+                && metadata.push(&entry("up", "b"), BYTES_MAX)
+                && metadata.push(&entry("down", "c"), BYTES_MAX)
+        );
+        assert!(!metadata.push(&entry("up", "b"), BYTES_MAX), "the latest once more");
+        assert!(metadata.push(&entry("up", "a"), BYTES_MAX));
         assert_eq!(metadata.entries("up"), [entry("up", "a"), entry("up", "b")]);
-        assert!((0..20).all(|number| metadata.push(&entry("up", number))));
+        assert!((0..20).all(|number| metadata.push(&entry("up", number), BYTES_MAX)));
         let expected: Vec<_> = (12..20).rev().map(|number| entry("up", number)).collect();
         assert_eq!(metadata.entries("up"), expected);
         let mut bytes = Vec::new();
@@ -155,7 +149,7 @@ mod tests {
     fn all_entries_are_listed_a_few_metrics_at_a_time() {
         let mut metadata = MetricMetadata::default();
         let all = Vec::from_iter((0..900).map(|number| entry(&format!("m{:03}", number / 3), number)));
-        assert!(all.iter().rev().all(|entry| metadata.push(entry)));
+        assert!(all.iter().rev().all(|entry| metadata.push(entry, BYTES_MAX)));
         let parts = [None, Some("m255"), Some("m299")].map(|after| metadata.entries_after(after, 3 * 256, usize::MAX));
         assert_eq!(metadata.entries_after(None, 256, 3 * ENTRY_BYTES).len(), 3);
         assert_eq!(parts, [&all[..768], &all[768..], &[]]);
@@ -164,7 +158,7 @@ mod tests {
     #[test]
     fn short_texts_count_with_their_overhead() {
         let mut metadata = MetricMetadata::default();
-        let kept = (0..500_000).filter(|number| metadata.push(&entry(&(number / 8).to_string(), number % 8))).count();
+        let kept = (0..500_000).filter(|number| metadata.push(&entry(&(number / 8).to_string(), number % 8), BYTES_MAX)).count();
         assert!(kept >= 2 * METRICS_MAX && kept * size_of::<Metadata>() < BYTES_MAX, "{kept}");
     }
 }

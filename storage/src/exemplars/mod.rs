@@ -37,6 +37,7 @@ pub(crate) struct ExemplarBatch<'a> {
     pub deleted: &'a [(SeriesSet, i64, i64)],
     /// The exemplars that the shard may keep.
     pub exemplars_max: usize,
+    pub metadata_bytes_max: usize,
 }
 
 /// The outcome of a batch's exemplars and metadata.
@@ -72,10 +73,10 @@ impl ExemplarsAndMetadata {
             }
         }
         for (position, metadata) in batch.metadata.iter().enumerate() {
-            if !self.metadata.has_capacity_for(metadata) {
+            if !self.metadata.has_capacity_for(metadata, batch.metadata_bytes_max) {
                 tally.first_over_limit.get_or_insert(position);
             }
-            changed |= self.metadata.push(metadata);
+            changed |= self.metadata.push(metadata, batch.metadata_bytes_max);
         }
         for (series, start_ms, end_ms) in batch.deleted {
             changed |= self.exemplars.remove(series, *start_ms, *end_ms);

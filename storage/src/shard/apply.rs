@@ -283,6 +283,7 @@ impl ShardState {
                 metadata: reader.metadata(),
                 deleted: &deleted,
                 exemplars_max: self.db.options.exemplars_max,
+                metadata_bytes_max: self.db.options.metadata_bytes_max,
             },
         );
         outcome.exemplars = tally.kept;

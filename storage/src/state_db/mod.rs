@@ -62,6 +62,8 @@ pub struct EngineOptions {
     pub skipped_bytes_max: usize,
     /// Exemplars that each shard keeps; 0 for none. Default 16 384.
     pub exemplars_max: usize,
+    /// The limit of each shard's types and help texts, in bytes. Default 32 MiB.
+    pub metadata_bytes_max: usize,
     /// Files of the database kept open. Default 512.
     pub open_files_max: i32,
     /// Bytes of disk that a compaction leaves free, unless it removes deleted samples. A snapshot leaves half of them, and a large
@@ -101,6 +103,7 @@ impl Default for EngineOptions {
             skipped_bytes_max: 64 << 20,
             has_ha_pairs: false,
             exemplars_max: 16 << 10,
+            metadata_bytes_max: 32 << 20,
             open_files_max: 512,
             free_bytes_min: 0,
         }

@@ -1,15 +1,15 @@
-//! Selects the exemplars and the metadata of a request that are sent to the shards.
+//! Selects the exemplars of a request that are sent to the shards.
 //!
 //! Only a sample creates a series, so that series limits count it. Prometheus sends each exemplar as a separate series without samples; it
 //! is stored if the series already exists or has a sample elsewhere in the request.
 
 use std::collections::HashSet;
 
-use storage::labels::{SeriesHash, ShardId};
-use storage::{Exemplar, Metadata, UNKNOWN_SERIES};
+use storage::labels::SeriesHash;
+use storage::{Exemplar, UNKNOWN_SERIES};
 
 use super::Routed;
-use crate::ingest::refusals::{RefusalCause, Refusals};
+use crate::ingest::refusals::RefusalCause;
 
 impl Routed {
     /// Rejects the exemplars that are not sent to a shard, and counts the others.
@@ -31,25 +31,6 @@ impl Routed {
             }
         }
         (self.refusals, self.exemplars_sent) = (refusals, sent);
-    }
-
-    /// Leaves out the metadata for which the node has no memory, and warns of that.
-    pub(in crate::ingest::router) fn refuse_metadata(&mut self, mut has_memory: impl FnMut(ShardId, &Metadata) -> bool) {
-        let topology = self.topology;
-        let is_refused = |it: &mut Metadata| topology.shard_of_metric(&it.metric).is_some_and(|shard| !has_memory(shard, it));
-        if let Some(refused) = self.columns.metadata.extract_if(.., is_refused).reduce(|first, _| first) {
-            let mut refusals = std::mem::take(&mut self.refusals);
-            self.warn_of_metadata(&mut refusals, &refused.metric, "this node is near its memory_limit; send them again later");
-            self.refusals = refusals;
-        }
-    }
-
-    /// Metadata belongs to no series. In a combined write, the warning is attributed to a target that sent a series of that metric.
-    pub(super) fn warn_of_metadata(&self, refusals: &mut Refusals, metric: &str, cause: &str) {
-        let is_of_metric = |series: &usize| self.columns.describe_series(&self.body, *series).starts_with(metric);
-        let series = refusals.has_parts().then(|| (0..self.columns.series_count()).find(is_of_metric)).flatten();
-        let message = || format!("the type and help of {metric} and later metrics are not stored: {cause}");
-        refusals.add(RefusalCause::Warning, series.unwrap_or(0), 0, message);
     }
 }
 

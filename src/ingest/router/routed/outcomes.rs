@@ -91,8 +91,15 @@ impl Routed {
             });
         }
         if let Some(metric) = &outcome.metadata_over_limit {
-            let cause = "has the metadata of 100 000 metrics, or 32 MiB of it; send fewer metric names or shorter help texts";
-            self.warn_of_metadata(refusals, metric, &format!("shard {shard} {cause}"));
+            // Metadata belongs to no series. In a combined write, attribute it to a target that sent a series of that metric.
+            let is_of_metric = |series: &usize| self.columns.describe_series(&self.body, *series).starts_with(&**metric);
+            let series = refusals.has_parts().then(|| (0..self.columns.series_count()).find(is_of_metric)).flatten();
+            refusals.add(RefusalCause::Warning, series.unwrap_or(0), 0, || {
+                format!(
+                    "the type and help of {metric} and later metrics are not stored: shard {shard} has the metadata of 100 000 metrics, \
+                     or 32 MiB of it, or a 128th of memory_limit; send fewer metric names or shorter help texts"
+                )
+            });
         }
     }
 }

@@ -6,7 +6,6 @@
 use hashbrown::HashMap;
 
 use crate::batch::{self, BatchReader, Columns, ConflictPolicy, HaReplicas};
-use crate::exemplar::Metadata;
 use crate::fault::{Result, StorageError};
 use crate::head::SealedValues;
 use crate::histogram;
@@ -135,12 +134,6 @@ impl Reader {
             start = end;
         }
         Ok(None)
-    }
-
-    /// The bytes that this metadata would add, 0 if it is stored, and those that are free for metadata while memory is as scarce as now.
-    pub fn metadata_growth(&self, metadata: &Metadata) -> (usize, usize) {
-        let stored = &self.state.exemplars.lock().metadata;
-        (stored.growth(metadata), stored.free_bytes())
     }
 
     /// How many times more an encoded batch would add to [`crate::Shard::head_bytes`] than as many live samples: 1 to 8. Late samples take
