@@ -154,7 +154,7 @@ storage:
   # a replica limits the rate of each client from 1.5 times this size. Large writes wait from twice this size, and
   # all writes from three times. From four times a follower stops following until it has sealed.
   # From five times, or twice while it replays a long log, a node seals before it applies more.
-  # Each further multiple is at least 64MiB, or 1/32 of memory_limit if that is less.
+  # Each further multiple is at least 64MiB, or 1/32 of memory_limit if that is less. Near memory_limit, rates are limited sooner.
   # 0: 1/64 of memory_limit, from 16MiB to 256MiB.
   head_bytes: 0
   head_age: 15m

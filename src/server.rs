@@ -308,8 +308,8 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
     }))
 }
 
-/// Only the meta leader decodes alerts, but any node may be the next one. And what a client stores through a follower, the leader must
-/// hold too. So memory is scarce on all nodes at about the same time.
+/// Makes a follower count the memory that it would need for decoded alerts as the meta leader. It may become that, and what a client
+/// stores through it must fit on the leader too.
 fn keep_memory_for_alerts(node: &Arc<Node>) {
     /// The leader's memory for each byte of the alert manager's documents.
     const DECODED_FACTOR: usize = 2;

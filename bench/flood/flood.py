@@ -128,12 +128,14 @@ class Node:
                 break
             time.sleep(0.1)
 
-    def seed(self):
+    def seed(self, memory_limit_mib):
         series = "".join(f'seeded{{instance="machine-{k}.example:9100",job="seeded"}} {k}\n' for k in range(20_000))
         calls = [("POST", "/api/v1/import/prometheus", series + f'{SECRET.decode().replace("-", "_")}{{tenant="{SECRET.decode()}"}} 1\n')]
         calls += [("POST", "/api/v2/alerts", make.alerts(k * 1000, 1000, "the machine is down", endsAt=make.FAR)) for k in range(20)]
         calls += [("POST", "/api/v2/silences", make.silence(k)) for k in range(1000)]
-        calls += [("PUT", f"/api/v1/saved/dashboard/d{k}", json.dumps(["x" * 100] * 5000)) for k in range(20)]
+        # Half a MiB each, of the 128th of memory_limit that they may take.
+        dashboards = range(min(20, memory_limit_mib // 128) if memory_limit_mib else 20)
+        calls += [("PUT", f"/api/v1/saved/dashboard/d{k}", json.dumps(["x" * 100] * 5000)) for k in dashboards]
         calls += [("POST", "/config/v1/rules/seeded", "name: g\nrules:\n- alert: a\n  expr: seeded < 2000 or {tenant!=''}\n")]
         for method, path, body in calls:
             status, text = self.ask(method, path, body, "admin", "127.0.0.4")
@@ -362,7 +364,7 @@ def watched(nodes, arguments, way, role, memory_max, attack):
 
 def flood_routes(nodes, arguments, ways):
     node = nodes[0]
-    node.seed()
+    node.seed(arguments.memory_limit)
     operations = make.operations(yaml.safe_load(node.ask("GET", "/api/v1/openapi.yaml?openapi_version=3.2")[1]))
     for operation in operations:
         operation.roles = find_roles(node, operation)

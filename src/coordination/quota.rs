@@ -31,7 +31,7 @@ pub fn check(kv: &Kv, changes: &[KvChange]) -> Result<(), String> {
     check_within(kv, changes, SHARED_BYTES + if is_rule_state { RULE_STATES_BYTES } else { 0 })
 }
 
-/// Whether this node has the memory for a change of a user's document. Unlike pushes and rules, those can wait.
+/// Whether this node has the memory for a change of a user's document.
 pub fn has_memory_for_document(kv: &Kv, change: &KvChange) -> bool {
     !heap::is_scarce() || check_within(kv, std::slice::from_ref(change), heap::reduced_if_scarce(SHARED_BYTES)).is_ok()
 }

@@ -24,7 +24,7 @@ pub const OVER_LIMIT: SeriesId = UNKNOWN_SERIES - 1;
 const RESERVE_DIVISOR: usize = 4;
 /// A sender's allowance is `ingest.series_bytes_max`, or its default if that is less, divided by this.
 const ALLOWANCE_DIVISOR: usize = 64;
-/// During a [`memory_limiter::shortage`], series may grow by `memory_limit` divided by this. So a short peak refuses none.
+/// During a [`memory_limiter::shortage`], series may grow by `memory_limit` divided by this, so that a peak does not refuse ordinary churn.
 const SHORTAGE_DIVISOR: usize = 64;
 /// A series with a sample within this time is active. The time is widened to the UTC days that it touches.
 const ACTIVE_WINDOW_MS: i64 = 3_600_000;
@@ -65,7 +65,7 @@ impl SlowCounts {
 pub struct SeriesLimits {
     slow_counts: SlowCounts,
     allowances: Arc<Allowances>,
-    /// The last [`memory_limiter::shortage`] in which there were new series, and the bytes of all series before those.
+    /// The last [`memory_limiter::shortage`] that a write has met, and the bytes of all series at that moment.
     before_shortage: Mutex<(u64, usize)>,
     settings: SeriesLimitSettings,
 }
@@ -138,7 +138,7 @@ impl SeriesLimits {
         }
     }
 
-    /// Series are never given back. If they came last and filled the node to its soft limit, nothing would be left for seals and the log.
+    /// Series stay until they expire. So on a node that other stores have filled they stop early, and leave memory for seals and the log.
     fn have_outgrown_shortage(&self, bytes: usize) -> bool {
         let Some(shortage) = memory_limiter::shortage() else { return false };
         let mut before = self.before_shortage.lock();

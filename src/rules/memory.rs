@@ -41,8 +41,8 @@ impl RulesMemory {
         RulesMemory { budget: budget(), failover: budget(), buckets: FairBudget::new(usize::MAX, "memory_limit").share() }
     }
 
-    /// For the histograms of a result, until they are written. A state has paid for them, but does not keep them, so the node may have
-    /// filled up since. Near `memory_limit` the results of all rules count together, and the largest are refused.
+    /// For the histograms of a result, until they are written. A group's own lease is checked only when it grows, and the node may
+    /// have filled up since. Near `memory_limit` the results of all rules count together, and the largest are refused.
     pub fn hold_buckets(&self, bytes: usize) -> Result<Option<Lease>, String> {
         let mut lease = (bytes > 0).then(|| self.buckets.part().lease());
         let grown = lease.as_mut().map_or(Ok(()), |lease| lease.grow(bytes));

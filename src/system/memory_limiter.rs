@@ -8,7 +8,7 @@
 //! Memory that outlives requests has no holder, and its estimates miss what libraries and the allocator keep. So the measurement acts on it
 //! too. From [`heap::is_scarce`] on, heads are sealed earlier, connections with large buffers are closed, and caches and stores grow
 //! only as far as [`heap::reduced_if_scarce`] says. If that does not suffice ([`shortage`], [`is_exhausted`]), new series are refused. Their
-//! samples are then lost, so reads must not cause that: they are ended. That does not rely on what they have counted; see [`Pressure`].
+//! samples are then lost, so neither counts the memory of reads. Before the latter, reads are also ended; see [`Pressure`].
 
 use std::fs::File;
 use std::io;
@@ -67,7 +67,7 @@ pub fn is_exhausted() -> bool {
     IS_EXHAUSTED.load(Ordering::Relaxed)
 }
 
-/// While memory is scarce even without reads, a number that stays the same until that ends.
+/// The id of the current period in which memory is scarce even without reads; `None` outside such a period.
 pub fn shortage() -> Option<u64> {
     Some(SHORTAGE.load(Ordering::Relaxed)).filter(|number| number % 2 == 1)
 }

@@ -101,7 +101,7 @@ async fn an_answer_that_was_given_up_is_no_whole_one() -> TestResult {
 
 #[tokio::test]
 async fn an_unread_list_keeps_no_deleted_dashboard_in_memory() -> TestResult {
-    let cluster = one_node().await?;
+    let cluster = Cluster::start_with(TERN, 1, &["--memory-limit", "4GiB"]).await?;
     let client = http_builder().no_gzip().build()?;
     let url = format!("http://{}/api/v1/saved/dashboard", cluster.node(1)?.http.address());
     for number in 10..40 {

@@ -83,8 +83,9 @@ pub async fn write(
         .filter(|(other, _)| **other != *key)
         .map(|(_, entry)| entry.value.len() + DOCUMENT_BYTES)
         .sum::<usize>();
-    let (bytes_max, before) = (memory_limiter::capped(ALL_BYTES_MAX, 128), app.node.meta().kv.get(&key).map(|entry| entry.value.len()));
-    if others + value.len() > bytes_max && Some(value.len()) > before {
+    let bytes_max = memory_limiter::capped(ALL_BYTES_MAX, 128);
+    let grows = app.node.meta().kv.get(&key).is_none_or(|entry| value.len() > entry.value.len());
+    if grows && others + value.len() > bytes_max {
         let most = bytes_max >> 20;
         return Err(Failure::bad_data(format!("saved queries and dashboards take {most} MiB together at most; delete some")));
     }
