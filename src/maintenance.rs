@@ -1,4 +1,4 @@
-//! Periodic maintenance: compacts newly sealed tables into two-hour and one-day tables, and verifies the checksums of all data.
+//! Periodic maintenance: compacts newly sealed tables into two-hour and one-day tables, verifies the checksums of all data, and shrinks caches.
 //! Compaction uses one thread, so that it never takes more than one core from writes and queries.
 
 use std::cell::Cell;
@@ -11,7 +11,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock;
 use crate::config::ScrubSettings;
+use crate::query::runner::Runner;
 use crate::system::blocking::spawn_blocking;
+use crate::system::memory_limiter;
 
 /// Each seal, every few minutes, can add tables to a past hour.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
@@ -39,6 +41,16 @@ pub async fn run(node: Arc<Node>, engine: Arc<Engine>, stop: CancellationToken) 
             tracing::error!(%error, "maintenance");
         }
         pause = COMPACTION_INTERVAL;
+    }
+}
+
+/// Shrinks the caches of queries whenever memory is scarce, until `stop` is cancelled.
+pub async fn shrink_caches(queries: Arc<Runner>, stop: CancellationToken) {
+    while stop.run_until_cancelled(memory_limiter::until_scarce()).await.is_some() {
+        let queries = Arc::clone(&queries);
+        if let Err(error) = spawn_blocking(move || queries.shrink_caches()).await {
+            tracing::error!(%error, "shrink the caches");
+        }
     }
 }
 

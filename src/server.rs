@@ -215,6 +215,7 @@ fn start_tasks(app: &Arc<App>, stop: &CancellationToken, runtimes: &Runtimes) ->
         tokio::spawn(supervised("scrub", app, stop, |app, stop| {
             maintenance::scrub(Arc::clone(&app.node), Arc::clone(&app.engine), Arc::clone(&app.log_db), app.settings.storage.scrub, stop)
         })),
+        tokio::spawn(supervised("caches", app, stop, |app, stop| maintenance::shrink_caches(Arc::clone(&app.queries), stop))),
         tokio::spawn(supervised("push gateway", app, stop, |app, stop| push::run(Arc::clone(&app.pushes), stop))),
         runtimes.notify.spawn(supervised("alert manager", app, stop, |app, stop| Arc::clone(&app.alertmanager).run(stop))),
         runtimes.rules.spawn(supervised("rules", app, stop, |app, stop| Arc::clone(&app.rules).run(rule_sources(&app.settings), stop))),

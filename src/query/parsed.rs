@@ -34,6 +34,15 @@ impl ParsedQueries {
         self.known.lock().trees.contains_key(text)
     }
 
+    /// Empties the cache if it has more than it may have now.
+    pub fn shrink(&self) {
+        let _evicted;
+        let mut known = self.known.lock();
+        if known.bytes > heap::reduced_if_scarce(memory_limiter::capped(BYTES_MAX, MEMORY_DIVISOR)) {
+            _evicted = std::mem::take(&mut *known);
+        }
+    }
+
     /// Returns the cached tree, or calls `parse` and caches the result. Errors are not cached.
     pub fn get<E>(&self, text: &str, parse: impl FnOnce() -> Result<Expr, E>) -> Result<Arc<Expr>, E> {
         if let Some(tree) = self.known.lock().trees.get(text) {

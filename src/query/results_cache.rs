@@ -158,7 +158,7 @@ impl ResultsCache {
         }
         let result = Arc::new(CachedResult { start_ms, end_ms, marks, series: series.to_vec(), bytes });
         // Freed after unlocking, because HTTP threads wait for the lock.
-        let mut evicted = Vec::new();
+        let _replaced;
         let mut entries = self.entries.lock();
         let Entries { results, by_use, bytes: all_bytes, uses } = &mut *entries;
         *uses += 1;
@@ -167,8 +167,18 @@ impl ResultsCache {
         if let Some((replaced, used)) = results.insert(key, (result, *uses)) {
             by_use.remove(&used);
             *all_bytes -= replaced.bytes;
-            evicted.push(replaced);
+            _replaced = replaced;
         }
+        drop(entries);
+        self.shrink();
+    }
+
+    /// Evicts the least recently used results until the rest fits the memory that the cache may have now.
+    pub fn shrink(&self) {
+        // Freed after unlocking too.
+        let mut evicted = Vec::new();
+        let mut entries = self.entries.lock();
+        let Entries { results, by_use, bytes: all_bytes, .. } = &mut *entries;
         while *all_bytes > model::heap::reduced_if_scarce(self.bytes_max)
             && let Some((result, _)) = by_use.pop_first().and_then(|(_, key)| results.remove(&key))
         {

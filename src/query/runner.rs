@@ -175,6 +175,13 @@ impl Runner {
         })
     }
 
+    /// Frees what the caches of queries hold beyond the limits for scarce memory. Blocks.
+    pub fn shrink_caches(&self) {
+        self.cache.shrink();
+        self.parsed.shrink();
+        go_regex::shrink_search_caches();
+    }
+
     /// Whether the query is in the parse cache.
     pub fn has_parsed(&self, text: &str) -> bool {
         self.parsed.has(text)

@@ -43,6 +43,8 @@ static MUST_END_READS: AtomicBool = AtomicBool::new(false);
 static SHORTAGE: AtomicU64 = AtomicU64::new(0);
 /// Notified every [`RECHECK_INTERVAL`] while the process is above the soft limit.
 static ABOVE_SOFT_LIMIT: Notify = Notify::const_new();
+/// The same while memory is scarce.
+static SCARCE: Notify = Notify::const_new();
 static HELD_BY_READS: OnceLock<Box<dyn Fn() -> usize + Send + Sync>> = OnceLock::new();
 static KEPT_FREE: OnceLock<Box<dyn Fn() -> usize + Send + Sync>> = OnceLock::new();
 
@@ -101,6 +103,12 @@ pub async fn while_it_fits<T>(waiting: impl Future<Output = T>, mut fits: impl F
     }
 }
 
+/// Returns at the next check that finds memory scarce. Whatever keeps memory while it is idle must wait for this: other nodes can fill
+/// this one by replication, without any request that would wake it.
+pub async fn until_scarce() {
+    SCARCE.notified().await;
+}
+
 /// `held` returns the bytes that all reads and their unsent responses hold. Only the first call has an effect.
 pub fn count_reads_with(held: impl Fn() -> usize + Send + Sync + 'static) {
     let _ = HELD_BY_READS.set(Box::new(held));
@@ -140,9 +148,12 @@ pub fn start(limit: usize) -> io::Result<()> {
             if used > soft_limit(limit) / 4 * 3 {
                 releasing.thread().unpark();
             }
-            if used > soft_limit(limit) && rechecked.elapsed() >= RECHECK_INTERVAL {
+            if heap::is_scarce() && rechecked.elapsed() >= RECHECK_INTERVAL {
                 rechecked = Instant::now();
-                ABOVE_SOFT_LIMIT.notify_waiters();
+                SCARCE.notify_waiters();
+                if used > soft_limit(limit) {
+                    ABOVE_SOFT_LIMIT.notify_waiters();
+                }
             }
             if used > soft_limit(limit) && warned.is_none_or(|at| at.elapsed() > WARNING_INTERVAL) {
                 warned = Some(Instant::now());

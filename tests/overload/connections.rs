@@ -6,11 +6,14 @@ use tern_jepsen::cluster::Cluster;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
+use super::memory_limit::until_closed;
 use crate::support::*;
 
-#[tokio::test]
-async fn a_full_node_closes_http1_connections_with_large_buffers() -> TestResult {
-    let cluster = Cluster::start_with(TERN, 1, &["--memory-limit", "512MiB", "--ingest-series-bytes-max", "16GiB"]).await?;
+async fn small_node() -> anyhow::Result<Cluster> {
+    Cluster::start_with(TERN, 1, &["--memory-limit", "512MiB", "--ingest-series-bytes-max", "16GiB"]).await
+}
+
+async fn fill_with_series(cluster: &Cluster) -> TestResult {
     let (client, padding) = (cluster.client(1), "x".repeat(16_000));
     for number in 0..1000 {
         let series = String::from_iter((0..50).map(|series| format!("m{{l=\"{number} {series} {padding}\"}} 1\n")));
@@ -18,6 +21,32 @@ async fn a_full_node_closes_http1_connections_with_large_buffers() -> TestResult
             break;
         }
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn idle_http2_connections_are_closed_when_others_fill_the_node() -> TestResult {
+    let cluster = small_node().await?;
+    let address = cluster.node(1)?.http.address();
+    let connections = futures::future::select_all((0..32).map(|_| Box::pin(until_closed(&address, 8))));
+    let filling = async {
+        // After the timer for their request heads, nothing wakes them until their ping is due.
+        tokio::time::sleep(Duration::from_secs(12)).await;
+        fill_with_series(&cluster).await?;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        anyhow::bail!("no connection was closed")
+    };
+    tokio::select! {
+        (closed, ..) = connections => closed?,
+        failed = filling => return failed,
+    }
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn a_full_node_closes_http1_connections_with_large_buffers() -> TestResult {
+    let cluster = small_node().await?;
+    fill_with_series(&cluster).await?;
     let request = |bytes: usize| format!("GET /-/healthy?{} HTTP/1.1\r\nhost: localhost\r\n\r\n", "a".repeat(bytes));
     let (requests, mut connections) = (request(40_000) + &request(64_000).repeat(3), Vec::new());
     for _ in 0..500 {

@@ -113,7 +113,7 @@ async fn large_forms_are_decoded_only_if_there_is_memory() -> TestResult {
 }
 
 /// Sends `mib` of HTTP/2 frames that mean nothing (RFC 9113, section 5.5), and returns when the node has closed the connection.
-async fn until_closed(address: &str, mib: usize) -> std::io::Result<()> {
+pub async fn until_closed(address: &str, mib: usize) -> std::io::Result<()> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await?;
     stream.write_all(b"\0\0\x09\x01\x05\0\0\0\x01\x82\x86\x04\x02/x\x01\x01x").await?;

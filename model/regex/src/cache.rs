@@ -19,6 +19,11 @@ pub fn set_search_cache_bytes_max(bytes: usize) {
     ALL.bytes_max.store(bytes, Ordering::Relaxed);
 }
 
+/// Frees the search caches that exceed a lowered limit, which otherwise happens only when one grows.
+pub fn shrink_search_caches() {
+    ALL.evict();
+}
+
 /// A cache of one of the library's engines.
 pub(super) trait Cache: Send + 'static {
     fn used_bytes(&self) -> usize;

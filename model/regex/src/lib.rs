@@ -26,7 +26,7 @@ use regex_automata::{Input, PatternID, meta};
 use regex_syntax::hir::{Hir, Look};
 
 use cache::Caches;
-pub use cache::set_search_cache_bytes_max;
+pub use cache::{set_search_cache_bytes_max, shrink_search_caches};
 use captures::QuickSearch;
 use lazy_dfa::{InterruptibleSearch, is_cache_too_small};
 pub use search::{SearchRegex, is_large};

@@ -31,9 +31,10 @@ const GRACE: Duration = Duration::from_millis(50);
 const KEPT_BYTES_MIN: usize = 2 << 20;
 const KEPT_FACTOR: usize = 2;
 const KEPT_BYTES_MAX: usize = 16 << 20;
-/// What an HTTP/1 connection is assumed to keep after a long request head; 300 KiB were measured. Others are not closed for memory:
-/// that would cut the uploads of ordinary writers.
+/// What an HTTP/1 connection is assumed to keep after a long request head; 300 KiB were measured.
 const HTTP1_KEPT_BYTES: usize = 384 << 10;
+/// And after any other request; 120 KiB were measured after a chunked body with trailers.
+const HTTP1_KEPT_BYTES_MIN: usize = 128 << 10;
 /// HTTP/1 connections stay open while together they keep at most `memory_limit` divided by this.
 const HTTP1_DIVISOR: usize = 16;
 
@@ -134,6 +135,20 @@ impl Connections {
         ConnectionSlot { activity, evicted, kept_bytes, id, connections: Arc::clone(self), _permit: permit }
     }
 
+    /// Closes the connections that keep too much for a node whose memory is scarce.
+    pub fn shrink(&self) {
+        self.shrink_http1();
+        self.shrink_http2();
+    }
+
+    fn shrink_http1(&self) {
+        self.free_memory(Protocol::Http1, |all| all <= memory_limiter::limit() / HTTP1_DIVISOR);
+    }
+
+    fn shrink_http2(&self) {
+        self.free_memory(Protocol::Http2, |all| heap::may_hold(all, 0));
+    }
+
     /// Closes connections until what the rest may keep `fits`: those of the addresses that may keep most, by their [`rank`]. Idle HTTP/2
     /// connections go before them, because each may keep megabytes and closing it loses no request.
     fn free_memory(&self, protocol: Protocol, fits: impl Fn(usize) -> bool) {
@@ -214,17 +229,16 @@ impl ConnectionSlot {
         let bytes = kept.load(Ordering::Relaxed).max(KEPT_BYTES_MIN).saturating_add(bytes.saturating_mul(KEPT_FACTOR));
         kept.store(bytes.min(KEPT_BYTES_MAX), Ordering::Relaxed);
         if heap::is_scarce() {
-            self.connections.free_memory(Protocol::Http2, |all| heap::may_hold(all, 0));
+            self.connections.shrink_http2();
         }
     }
 
     /// The same after an HTTP/1 connection was polled.
     pub fn polled_over_http1(&self) {
-        if self.activity.had_long_head() {
-            self.kept_bytes[Protocol::Http1 as usize].store(HTTP1_KEPT_BYTES, Ordering::Relaxed);
-        }
+        let bytes = if self.activity.had_long_head() { HTTP1_KEPT_BYTES } else { HTTP1_KEPT_BYTES_MIN };
+        self.kept_bytes[Protocol::Http1 as usize].store(bytes, Ordering::Relaxed);
         if heap::is_scarce() {
-            self.connections.free_memory(Protocol::Http1, |all| all <= memory_limiter::limit() / HTTP1_DIVISOR);
+            self.connections.shrink_http1();
         }
     }
 }
@@ -304,7 +318,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn scarce_memory_closes_only_http1_connections_with_long_heads_and_those_of_the_heaviest_address_first() {
+    async fn scarce_memory_closes_the_http1_connections_of_the_heaviest_address_first() {
         let (connections, slots) = full(&[1, 9, 9, 9, 9, 2]).await;
         slots[..5].iter().for_each(|slot| slot.activity.heard(60_000));
         for _ in 0..10 {
@@ -315,8 +329,10 @@ mod tests {
         slots.iter().for_each(ConnectionSlot::polled_over_http1);
         let _stalled = Vec::from_iter(slots[1..].iter().map(|slot| (slot.activity.request(false), slot.activity.await_body())));
         tokio::time::sleep(2 * GRACE).await;
-        for (staying, closed) in [(1, [false, true, true, true, true, false]), (0, [true, true, true, true, true, false])] {
-            connections.free_memory(Protocol::Http1, |all| all <= staying * HTTP1_KEPT_BYTES);
+        for (kib_max, closed) in
+            [(512, [false, true, true, true, true, false]), (128, [true, true, true, true, true, false]), (0, [true; 6])]
+        {
+            connections.free_memory(Protocol::Http1, |all| all <= kib_max << 10);
             assert_eq!(Vec::from_iter(slots.iter().map(|slot| slot.evicted.is_cancelled())), closed);
             tokio::time::sleep(RETRY_INTERVAL).await;
         }

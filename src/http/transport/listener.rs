@@ -46,7 +46,7 @@ use crate::http::transport::unread_bodies::{UnreadBodies, WINDOW_BYTES};
 use crate::http::transport::worker_time::WorkerTime;
 use crate::system::mutex::Mutex;
 use crate::system::open_files::OpenFiles;
-use crate::system::socket_buffers;
+use crate::system::{memory_limiter, socket_buffers};
 
 /// Idle HTTP/2 connections are pinged at this interval, and closed if the reply takes as long.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
@@ -107,6 +107,7 @@ pub async fn serve(listener: TcpListener, web: Web, stop: CancellationToken) {
                 tracing::warn!(%error, "accept a connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             },
+            () = memory_limiter::until_scarce() => connections.shrink(),
             () = stop.cancelled() => break,
         }
         let is_used = freed.is_some();
