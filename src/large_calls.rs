@@ -17,7 +17,7 @@ use tonic::body::Body;
 use tonic::server::NamedService;
 use tower::Service;
 
-use crate::fairness::{FairBudget, Lease};
+use crate::fairness::{FairBudget, Lease, Share};
 use crate::system::blocking::run_in_slot;
 
 /// A message up to this size is decoded in a millisecond or two. It is never refused, so that large ones cannot keep it out.
@@ -130,13 +130,14 @@ impl MessageLengths {
 #[derive(Clone)]
 pub struct LargeCalls<S> {
     server: S,
-    budget: Arc<FairBudget>,
+    /// Each message is a part of it, so that near `memory_limit` they count together.
+    messages: Arc<Share>,
 }
 
 impl<S> LargeCalls<S> {
     /// The budget has room for one message of `message_bytes_max`, or several smaller ones.
     pub fn new(server: S, message_bytes_max: usize) -> LargeCalls<S> {
-        LargeCalls { server, budget: FairBudget::new(message_bytes_max / 2 * 3, "the memory for large calls of other nodes") }
+        LargeCalls { server, messages: FairBudget::new(message_bytes_max / 2 * 3, "the memory for large calls of other nodes").share() }
     }
 }
 
@@ -163,19 +164,19 @@ where
     fn call(&mut self, request: Request<Body>) -> Answer {
         let mut server = self.server.clone();
         let begin = Box::new(move |request: Request<Body>| -> Answer { Box::pin(server.call(request)) });
-        let answer = receive(Arc::clone(&self.budget), request, begin);
+        let answer = receive(self.messages.part().lease(), request, begin);
         Box::pin(answer.and_then(encode_large).map(|answer| Ok::<_, Infallible>(answer.unwrap_or_else(Status::into_http::<Body>))))
     }
 }
 
 /// A large message counts until its call is answered. One that does not fit is `Unavailable`, so its sender tries again.
 async fn receive(
-    budget: Arc<FairBudget>,
+    mut memory: Lease,
     request: Request<Body>,
     begin: Box<dyn FnOnce(Request<Body>) -> Answer + Send>,
 ) -> Result<Response<Body>, Status> {
     let (head, mut body) = request.into_parts();
-    let (mut frames, mut bytes, mut memory) = (Vec::new(), 0, budget.share().lease());
+    let (mut frames, mut bytes) = (Vec::new(), 0);
     while let Some(frame) = body.frame().await {
         let frame = frame?;
         bytes += frame.data_ref().map_or(0, Bytes::len);
@@ -234,7 +235,6 @@ mod tests {
 
         let _first = tokio::spawn(server.call(message(large)));
         assert!(readers.recv().await.is_some_and(|(bytes, thread)| bytes == large && thread != here));
-        assert_eq!(server.budget.used(), large);
 
         let Ok(refused) = server.call(message(large)).await;
         assert_eq!(Status::from_header_map(refused.headers()).map(|status| status.code()), Some(Code::Unavailable));

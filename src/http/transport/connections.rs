@@ -35,7 +35,7 @@ const KEPT_BYTES_MAX: usize = 16 << 20;
 const HTTP1_KEPT_BYTES: usize = 384 << 10;
 /// And after any other request; 120 KiB were measured after a chunked body with trailers.
 const HTTP1_KEPT_BYTES_MIN: usize = 128 << 10;
-/// HTTP/1 connections stay open while together they keep at most `memory_limit` divided by this.
+/// HTTP/1 connections stay open while together they keep at most `memory_limit` divided by this; near the hard limit, a quarter of that.
 const HTTP1_DIVISOR: usize = 16;
 
 /// The connections of each are closed by their own limit.
@@ -142,7 +142,8 @@ impl Connections {
     }
 
     fn shrink_http1(&self) {
-        self.free_memory(Protocol::Http1, |all| all <= memory_limiter::limit() / HTTP1_DIVISOR);
+        let bytes_max = memory_limiter::limit() / HTTP1_DIVISOR;
+        self.free_memory(Protocol::Http1, |all| all <= heap::holder_bytes_max().clamp(bytes_max / 4, bytes_max));
     }
 
     fn shrink_http2(&self) {
