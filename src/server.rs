@@ -195,6 +195,7 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: &
 
 /// Starts the background tasks that a shutdown waits for.
 fn start_tasks(app: &Arc<App>, stop: &CancellationToken, runtimes: &Runtimes) -> Vec<JoinHandle<()>> {
+    keep_memory_for_alerts(&app.node);
     vec![
         tokio::spawn(supervised("disk space", app, stop, |app, stop| {
             disk_space::watch(
@@ -255,7 +256,6 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
     clock::follow(NodeClock(Arc::clone(&node)));
     let alertmanager = AlertManager::new(Arc::clone(&node), settings.alertmanager.clone(), settings.external_url());
     alerting_service.attach(Arc::clone(&alertmanager));
-    keep_memory_for_alerts(&node);
     let peers = Peers::new(Arc::clone(&node));
     let history = settings.storage.history();
     let retention = Retention { longest: settings.storage.retention, by_selector: settings.storage.retention_by_selector.clone() };
