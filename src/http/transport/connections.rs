@@ -6,6 +6,7 @@
 //!
 //! Connections are also closed when memory is scarce. A connection keeps buffers of past requests, which no budget sees.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -35,7 +36,7 @@ const KEPT_BYTES_MAX: usize = 16 << 20;
 const HTTP1_KEPT_BYTES: usize = 384 << 10;
 /// And after any other request; 120 KiB were measured after a chunked body with trailers.
 const HTTP1_KEPT_BYTES_MIN: usize = 128 << 10;
-/// HTTP/1 connections stay open while together they keep at most `memory_limit` divided by this; near the hard limit, a quarter of that.
+/// HTTP/1 connections stay open while together they keep at most `memory_limit` divided by this; above the soft limit, down to a quarter of that.
 const HTTP1_DIVISOR: usize = 16;
 
 /// The connections of each are closed by their own limit.
@@ -165,12 +166,17 @@ impl Connections {
         let mut by_address: HashMap<IpAddr, usize> = HashMap::new();
         keeping.iter().for_each(|(bytes, connection)| *by_address.entry(connection.address).or_default() += bytes);
         let mut all: usize = by_address.values().sum();
-        let heavy_from = evictable_from(by_address.values().copied().collect(), all / 4);
-        keeping.sort_by_cached_key(|(_, connection)| {
-            let (cost, order) = rank(connection.activity.phase(now), now - connection.opened).unwrap_or((Cost::Busy, Duration::MAX));
-            (protocol == Protocol::Http1 || cost != Cost::Idle, by_address[&connection.address] < heavy_from, cost, order)
-        });
-        for (bytes, connection) in keeping {
+        let rank_of =
+            |connection: &Connection| rank(connection.activity.phase(now), now - connection.opened).unwrap_or((Cost::Busy, Duration::MAX));
+        keeping.sort_by_cached_key(|(_, connection)| rank_of(connection));
+        // An address loses connections only until another one keeps more.
+        let mut in_order = Vec::from_iter(keeping.into_iter().map(|(bytes, connection)| {
+            let of_address = by_address.entry(connection.address).or_default();
+            let before = std::mem::replace(of_address, *of_address - bytes);
+            ((protocol == Protocol::Http1 || rank_of(connection).0 != Cost::Idle, Reverse(before)), bytes, connection)
+        }));
+        in_order.sort_by_key(|(order, ..)| *order);
+        for (_, bytes, connection) in in_order {
             if fits(all) {
                 return;
             }
@@ -200,7 +206,7 @@ impl Connections {
     }
 }
 
-/// The number of connections, or of their bytes, from which an address loses some, given the numbers of all addresses.
+/// The number of connections from which an address loses some, given the numbers of all addresses.
 fn evictable_from(mut counts: Vec<usize>, quarter: usize) -> usize {
     counts.sort_unstable();
     let mut together = 0;
@@ -330,11 +336,10 @@ mod tests {
         slots.iter().for_each(ConnectionSlot::polled_over_http1);
         let _stalled = Vec::from_iter(slots[1..].iter().map(|slot| (slot.activity.request(false), slot.activity.await_body())));
         tokio::time::sleep(2 * GRACE).await;
-        for (kib_max, closed) in
-            [(512, [false, true, true, true, true, false]), (128, [true, true, true, true, true, false]), (0, [true; 6])]
-        {
+        for (kib_max, closed_by_address) in [(896, [0, 3, 0]), (128, [1, 4, 0]), (0, [1, 4, 1])] {
             connections.free_memory(Protocol::Http1, |all| all <= kib_max << 10);
-            assert_eq!(Vec::from_iter(slots.iter().map(|slot| slot.evicted.is_cancelled())), closed);
+            let closed = |slots: &[ConnectionSlot]| slots.iter().filter(|slot| slot.evicted.is_cancelled()).count();
+            assert_eq!([&slots[..1], &slots[1..5], &slots[5..]].map(closed), closed_by_address);
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }

@@ -99,6 +99,8 @@ pub async fn serve(listener: TcpListener, web: Web, stop: CancellationToken) {
     let waiting_max = OpenFiles::raise().for_waiting(web.settings.connections).min(socket_buffers::waiting_max());
     let mut waiting = AcceptQueue::new(listener, waiting_max.min(BACKLOG as usize));
     let mut vacancy = pin!(connections.vacancy());
+    // It lasts across rounds, or a flood of new connections would make it miss every check.
+    let mut scarce = pin!(memory_limiter::until_scarce());
     loop {
         let mut freed = None;
         tokio::select! {
@@ -107,7 +109,10 @@ pub async fn serve(listener: TcpListener, web: Web, stop: CancellationToken) {
                 tracing::warn!(%error, "accept a connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             },
-            () = memory_limiter::until_scarce() => connections.shrink(),
+            () = &mut scarce => {
+                connections.shrink();
+                scarce.set(memory_limiter::until_scarce());
+            }
             () = stop.cancelled() => break,
         }
         let is_used = freed.is_some();
